@@ -1,9 +1,9 @@
 //! Compares this node's state hashes with those that the other members report (guarantee 14).
 //!
-//! Any difference is an alarm. A node has *diverged* when a majority of the voters agree on another hash. It decides that
-//! for itself, stores it, and tells the others; it stays so until it is rebuilt, even if its state comes to agree again,
-//! because its snapshot and the cause may remain. A diverged node counts toward no majority, so comparisons alone never
-//! leave a cluster without voters that may lead.
+//! Any mismatch is reported as a problem. A node has *diverged* when a majority of the voters agree on a different
+//! hash. Each node detects its own divergence, persists the fact, and reports it to the others. The node counts as
+//! diverged until it is rebuilt, even if later hashes match, because the bad snapshot and the cause may remain. A
+//! diverged node counts toward no majority, so comparisons alone never leave a cluster without voters that may lead.
 
 mod rebuilding;
 #[cfg(test)]
@@ -22,10 +22,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Hashes that are kept of each node, since nodes finish theirs at different times.
+/// Number of recent state hashes kept per node. Nodes finish hashing at different times, so their latest hashes may be
+/// for different log indexes.
 const HASHES_KEPT: usize = 4;
 
-/// What this node knows about the agreement of the replicas.
+/// Tracks the state hashes of this node and the other members, and which nodes have diverged.
 pub(crate) struct Divergence {
     identity: Arc<Identity>,
     state: Mutex<State>,
@@ -34,23 +35,23 @@ pub(crate) struct Divergence {
 #[derive(Default)]
 struct State {
     own: Replica,
-    /// True if the disk has `own.diverged_index`.
+    /// True if `own.diverged_index` has been persisted in the file DIVERGED.
     is_stored: bool,
     activity: Activity,
-    /// True if a comparison is due before the interval has passed.
+    /// True if this node wants a comparison of state hashes before the next periodic one.
     wants_comparison: bool,
     others: BTreeMap<u64, Other>,
-    /// The last index at which this node agreed with a majority, and when that was found.
+    /// The last log index at which this node's hash matched a majority's, and when the match was found.
     agreed: Option<(u64, Instant)>,
 }
 
-/// What a node does about the requests for a hash in its log.
+/// How this node currently handles the `HashState` commands in the log, which ask every node to hash its state.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// Its configuration has turned comparisons off.
+    /// Comparisons of state hashes are turned off in this node's configuration.
     #[default]
     Off,
-    /// It passes over them for now.
+    /// Hash requests are skipped temporarily, while the node is catching up or is short of disk space.
     Paused,
     Waiting,
     Hashing,
@@ -58,21 +59,22 @@ pub(crate) enum Activity {
 
 #[derive(Default)]
 struct Replica {
-    /// Oldest first.
+    /// The node's most recent state hashes, oldest first.
     hashes: Vec<StateHash>,
     diverged_index: Option<u64>,
 }
 
+/// Another member's last report of state hashes, and the result of comparing them with this node's.
 #[derive(Default)]
 struct Other {
     storage_id: Uuid,
     replica: Replica,
     hashes_on_request: bool,
-    /// True if its last report asked for a comparison, and none was requested since.
+    /// True if the peer's last report asked for a comparison, and this node has not acted on that request yet.
     wants_comparison: bool,
-    /// Time of its last report, if it was hashing then.
+    /// When the peer's last report arrived, if the report said that the peer was hashing its state.
     hashing_at: Option<Instant>,
-    /// The last index that both nodes hashed, if their hashes differed.
+    /// The latest log index that both this node and the peer hashed, if the two hashes differ.
     differs_at: Option<u64>,
 }
 
@@ -88,7 +90,7 @@ impl Divergence {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads whether this node diverged before it was started.
+    /// Restores from the file DIVERGED whether this node had diverged before the current start.
     pub(crate) fn load(&self) -> Result<(), IdentityError> {
         let identity = &self.identity;
         let own = (identity.cluster_id(), identity.storage_id());
@@ -104,7 +106,7 @@ impl Divergence {
         Ok(())
     }
 
-    /// Stores that this node has diverged, if it has and that is not stored yet.
+    /// Writes the file DIVERGED if this node has diverged and the file has not been written yet.
     pub(crate) fn store(&self) -> Result<(), IdentityError> {
         let due = {
             let state = self.lock();
@@ -134,12 +136,13 @@ impl Divergence {
         }
     }
 
-    /// Asks for a comparison as soon as this node can take part in one.
+    /// Requests a comparison of state hashes as soon as this node is able to take part.
     pub(crate) fn want_comparison(&self) {
         self.lock().wants_comparison = true;
     }
 
-    /// Returns true if a member has asked for a comparison since the last call.
+    /// Returns true if any member, including this node, has requested a comparison since the last call. Clears the
+    /// requests.
     pub(crate) fn take_wishes(&self) -> bool {
         let state = &mut *self.lock();
         let mut is_wanted = std::mem::take(&mut state.wants_comparison);
@@ -149,10 +152,11 @@ impl Divergence {
         is_wanted
     }
 
-    /// Returns true if a learner's state agrees with a voter's, or if one of the two nodes makes no comparisons.
+    /// Returns true if the latest state hash of learner `node_id` matches that of a voter that has not diverged, or if
+    /// the learner or this node has comparisons turned off. Returns false while there is no such match yet.
     ///
     /// # Errors
-    /// If it differs from this node's.
+    /// If the learner has diverged, or its hash differs from this node's.
     pub(crate) fn may_promote(
         &self,
         node_id: u64,
@@ -181,7 +185,7 @@ impl Divergence {
         }))
     }
 
-    /// Adds a hash of this node's state.
+    /// Records a new hash of this node's state, evicting the oldest if `HASHES_KEPT` are already stored.
     pub(crate) fn hashed(&self, hash: StateHash) {
         let hashes = &mut self.lock().own.hashes;
         if hashes.len() == HASHES_KEPT {
@@ -190,7 +194,7 @@ impl Divergence {
         hashes.push(hash);
     }
 
-    /// What this node tells the others.
+    /// Builds this node's report of state hashes for the other members. Returns `None` if there is nothing to report.
     pub(crate) fn report(&self) -> Option<proto::StateHashes> {
         let state = self.lock();
         let hashes = state.own.hashes.iter().map(|hash| proto::StateHash {
@@ -208,7 +212,7 @@ impl Divergence {
         (report != proto::StateHashes::default()).then_some(report)
     }
 
-    /// Takes another member's report.
+    /// Records the state hashes that another member has reported.
     pub(crate) fn learn(&self, node_id: u64, storage_id: Uuid, report: Option<proto::StateHashes>) {
         let report = report.unwrap_or_default();
         let mut state = self.lock();
@@ -237,7 +241,8 @@ impl Divergence {
         other.hashing_at = report.is_hashing.then(Instant::now);
     }
 
-    /// Compares the hashes that are known, and forgets nodes that are no longer members.
+    /// Compares this node's hashes with the other members', and marks this node as diverged if a majority agrees on a
+    /// different hash. Also forgets nodes that are no longer members.
     pub(crate) fn compare(&self, membership: &Membership) {
         let own_id = self.identity.node_id();
         let state = &mut *self.lock();
@@ -276,7 +281,7 @@ impl Divergence {
         self.lock().own.diverged_index.is_some()
     }
 
-    /// The index at which a node diverged, as far as this one knows.
+    /// Returns the log index at which `node_id` diverged, or `None` if no divergence of that node is known.
     pub(crate) fn diverged_index(&self, node_id: u64) -> Option<u64> {
         let state = self.lock();
         if node_id == self.identity.node_id() {
@@ -286,34 +291,35 @@ impl Divergence {
         }
     }
 
-    /// Refuses a node that is known to have diverged, with a sentence for people.
+    /// Returns a human-readable error if `node_id` is known to have diverged.
     pub(crate) fn check(&self, node_id: u64) -> Result<(), String> {
         let index = self.diverged_index(node_id);
         index.map_or(Ok(()), |index| Err(diverged(node_id, index)))
     }
 
-    /// Returns true if another node's state differed from this one's when they were last compared.
+    /// Returns true if the state hash of `node_id` differed from this node's at their last comparison.
     pub(crate) fn differs(&self, node_id: u64) -> bool {
         let state = self.lock();
         let other = state.others.get(&node_id);
         other.is_some_and(|other| other.differs_at.is_some())
     }
 
-    /// Returns true if this node, or another that responds, is hashing its state.
+    /// Returns true if this node is hashing its state, or a peer has recently reported doing so.
     pub(crate) fn is_any_hashing(&self) -> bool {
         let state = self.lock();
         let mut others = state.others.values().filter_map(|other| other.hashing_at);
         state.activity == Activity::Hashing || others.any(|at| at.elapsed() < RESOURCES_OLD)
     }
 
-    /// The last comparison in which this node agreed with a majority.
+    /// Returns the log index and age of the last comparison in which this node's hash matched a majority's.
     pub(crate) fn agreement(&self) -> Option<v1::StateAgreement> {
         let (index, at) = self.lock().agreed?;
         let age_ms = at.elapsed().as_millis() as u64;
         Some(v1::StateAgreement { index, age_ms })
     }
 
-    /// One sentence for each node that has diverged, and for each difference that this does not explain.
+    /// Returns a status problem for each diverged node, and for each hash mismatch between two nodes of which neither
+    /// is known to have diverged.
     pub(crate) fn problems(&self) -> Vec<v1::ClusterProblem> {
         let own_id = self.identity.node_id();
         let state = self.lock();
@@ -332,7 +338,8 @@ impl Divergence {
 }
 
 impl State {
-    /// The hash at `index` on which a majority of the voters agree. One node alone is no such majority.
+    /// Returns the state hash at `index` on which a majority of the voters agree, not counting diverged nodes. At least
+    /// two nodes must agree, even if there is only one voter.
     fn hash_of_majority(&self, own_id: u64, index: u64, membership: &Membership) -> Option<u128> {
         let others = self.others.iter().map(|(id, other)| (*id, &other.replica));
         let mut groups: BTreeMap<u128, BTreeSet<u64>> = BTreeMap::new();
@@ -364,7 +371,8 @@ fn diverged(node_id: u64, index: u64) -> String {
     )
 }
 
-/// Both nodes use the same words, so that `ordo cluster status` shows them once.
+/// Describes a hash mismatch between two nodes. The ids are sorted so that both nodes produce the same text, which
+/// `ordo cluster status` then shows only once.
 fn differ(one: u64, other: u64, index: u64) -> String {
     format!(
         "the states of nodes {} and {} differ at log index {index}, so at least one of them is damaged; see `ordo \

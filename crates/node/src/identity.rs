@@ -1,8 +1,8 @@
 //! Ownership of the data directory: the files IDENTITY and LOCK.
 //!
-//! IDENTITY holds the node's number, a random storage id drawn at first start and, once the node belongs to one, the
-//! cluster's id. Membership names (number, storage id), so that a node whose directory was lost is another node to its
-//! cluster, whatever number it claims.
+//! IDENTITY holds the node id, a random storage id generated at the first start and, once the node has joined a
+//! cluster, the cluster id. The membership identifies a node by both node id and storage id, so a node that has lost
+//! its data directory is not mistaken for the former member with the same node id.
 
 pub(crate) mod markers;
 
@@ -18,11 +18,12 @@ use uuid::Uuid;
 
 pub(crate) const IDENTITY: &str = "IDENTITY";
 pub(crate) const LOCK: &str = "LOCK";
-/// A restore builds the node's files in this directory. While it exists, nothing in the data directory is valid.
+/// Subdirectory in which a restore builds the node's files. While this subdirectory exists, nothing in the data
+/// directory is valid.
 pub(crate) const RESTORING: &str = "restoring";
-/// A recovery builds the node's new files in this directory. The old ones remain valid.
+/// Subdirectory in which `ordo cluster recover` builds the node's new files. The old files remain valid meanwhile.
 pub(crate) const RECOVERING: &str = "recovering";
-/// The same directory once it is complete, while its files replace the old ones.
+/// The name that the `RECOVERING` subdirectory gets once complete, while the new files are moved over the old ones.
 pub(crate) const RECOVERED: &str = "recovered";
 const VERSION: u32 = 1;
 
@@ -32,40 +33,40 @@ pub enum IdentityError {
     /// The operating system refused an operation.
     #[error("cannot {action} {path}: {error}")]
     Io {
-        /// The operation.
+        /// The operation that failed, as a verb such as "read".
         action: &'static str,
-        /// Its file or directory.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
         /// The operating system's error.
         error: io::Error,
     },
-    /// Another process uses the directory.
+    /// Another process has locked the data directory.
     #[error("{0} is in use by another process: each node needs its own data directory")]
     InUse(PathBuf),
-    /// IDENTITY can't be read, or was altered.
+    /// IDENTITY or a marker file cannot be parsed, or was altered.
     #[error("{path} is damaged: {what}")]
     Damaged {
-        /// The file.
+        /// The damaged file.
         path: PathBuf,
-        /// The problem.
+        /// A description of the damage.
         what: String,
     },
-    /// The configuration names another node.
+    /// The configured node id is not the one stored in the data directory.
     #[error("{path} belongs to node {found}, but the configuration says node_id = {configured}")]
     OtherNode {
         /// The data directory.
         path: PathBuf,
-        /// The node that the directory belongs to.
+        /// The node id stored in the data directory.
         found: u64,
-        /// The node that the configuration names.
+        /// The node id in the configuration.
         configured: u64,
     },
     /// The node already belongs to another cluster.
     #[error("this node belongs to cluster {own}, not to {other}")]
     OtherCluster {
-        /// Its cluster.
+        /// The cluster that the node belongs to.
         own: Uuid,
-        /// The one it was asked to join.
+        /// The cluster that the node was asked to join.
         other: Uuid,
     },
     /// A required file or directory does not exist.
@@ -73,10 +74,10 @@ pub enum IdentityError {
     Missing {
         /// The missing path.
         path: PathBuf,
-        /// The reason why the node can't do without it.
+        /// Why the path is required, and what the operator can do.
         why: &'static str,
     },
-    /// A restore or a recovery was interrupted, and the directory is not usable until it is repeated.
+    /// A restore or recovery was interrupted. The data directory is unusable until the command is run again.
     #[error("`{command}` did not finish in {path}; run that command again")]
     Unfinished {
         /// The data directory.
@@ -97,29 +98,32 @@ impl IdentityError {
     }
 }
 
-/// A data directory, locked for this process until dropped.
+/// A node's identity (node id, storage id and cluster id) and data directory. The directory stays locked until this
+/// value is dropped.
 #[derive(Debug)]
 pub struct Identity {
     directory: PathBuf,
     node_id: u64,
     storage_id: Uuid,
     cluster_id: Mutex<Option<Uuid>>,
-    /// Drawn at each start of a node, so that its peers can tell this process from earlier ones.
+    /// A random number generated at each start of the node, so that peers can tell this process from earlier ones.
     pub(crate) process_id: u64,
     _lock: DirectoryLock,
 }
 
-/// The lock of a data directory, until it is dropped.
+/// Holds the lock on a data directory, and releases it on drop.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock(File);
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // The lock would end with the file as well, but not before it is closed in a process that is just being started.
+        // Closing the file is not enough: a child process that is being spawned holds a copy of the descriptor, which
+        // would keep the lock alive.
         let _ = self.0.unlock();
     }
 }
 
+/// The contents of the file IDENTITY.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Stored {
@@ -131,17 +135,17 @@ struct Stored {
 }
 
 impl Identity {
-    /// Locks the directory of `config` and reads its identity. An empty directory becomes this node's, with `fresh` as its
-    /// storage id.
+    /// Locks the data directory of `config` and reads the identity stored there. An empty directory is initialized for
+    /// this node, with a storage id generated by `fresh`.
     ///
     /// # Errors
-    /// When the directory is in use, belongs to another node, or lacks files that it once had.
+    /// If the directory is in use, belongs to another node, or lacks required files.
     pub fn open(config: &Config, fresh: impl FnOnce() -> Uuid) -> Result<Self, IdentityError> {
         let directory = config.data_dir.clone();
         create_private(&directory).map_err(IdentityError::io("create", &directory))?;
         let lock = lock(&directory)?;
         let stored = read(&directory)?;
-        // An interrupted recovery has changed nothing, but its copy takes disk space.
+        // An interrupted recovery has left the node's data unchanged, but the partial copy wastes disk space.
         remove(&directory.join(RECOVERING))?;
         let Some((node_id, storage_id, cluster_id)) = stored else {
             refuse_orphans(&directory)?;
@@ -163,7 +167,8 @@ impl Identity {
                 configured: config.node_id,
             });
         }
-        // A node takes its cluster's id only once its log exists, so from then on the log must be there.
+        // A node stores a cluster id only after creating its log, so an empty log directory means that the log was
+        // lost.
         if cluster_id.is_some() && is_empty(&directory.join("log"))? {
             let why = "the node belongs to a cluster and may have voted in it. Move its data directory aside and \
                        add the node again with `ordo cluster add --replace`";
@@ -182,19 +187,19 @@ impl Identity {
         })
     }
 
-    /// The node's number.
+    /// The node id.
     #[must_use]
     pub fn node_id(&self) -> u64 {
         self.node_id
     }
 
-    /// The id drawn when the directory was first used.
+    /// The random id that was generated when the data directory was first used.
     #[must_use]
     pub fn storage_id(&self) -> Uuid {
         self.storage_id
     }
 
-    /// The cluster that the node belongs to; `None` until `ordo cluster init` or `add` has reached it.
+    /// The id of the node's cluster; `None` until the node joins one through `ordo cluster init` or `ordo cluster add`.
     #[must_use]
     pub fn cluster_id(&self) -> Option<Uuid> {
         *self
@@ -208,16 +213,16 @@ impl Identity {
         &self.directory
     }
 
-    /// A directory within the data directory.
+    /// Returns the path of the subdirectory `name` of the data directory.
     #[must_use]
     pub fn directory(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
-    /// Makes the node a member of `cluster_id`, on disk before this returns. Repeating it is fine.
+    /// Durably records that the node belongs to `cluster_id`. Idempotent.
     ///
     /// # Errors
-    /// When the node belongs to another cluster, or the disk refuses.
+    /// If the node belongs to another cluster, or the write fails.
     pub fn adopt(&self, cluster_id: Uuid) -> Result<(), IdentityError> {
         let mut own = self
             .cluster_id
@@ -273,7 +278,7 @@ pub(crate) fn write(
     write_file(directory, IDENTITY, text.as_bytes())
 }
 
-/// Writes a file in `directory` durably, and gives it its name in one step.
+/// Creates or replaces the file `name` in `directory` atomically and durably.
 pub(crate) fn write_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
     let path = directory.join(name);
     let fresh = directory.join(format!("{name}.new"));
@@ -285,7 +290,7 @@ pub(crate) fn write_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(
     sync_directory(directory)
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, so that the creation, renaming and removal of its files are durable.
 pub(crate) fn sync_directory(directory: &Path) -> Result<(), IdentityError> {
     ordo_storage::sync_directory(directory).map_err(IdentityError::io("sync", directory))
 }
@@ -341,7 +346,8 @@ fn parse(path: &Path, text: &str) -> Result<(u64, Uuid, Option<Uuid>), IdentityE
     Ok((stored.node_id, storage_id, cluster_id))
 }
 
-/// Creates the data directory for its owner only. An existing one keeps its mode, on which a backup may depend.
+/// Creates the data directory with mode 0700. An existing directory keeps its mode, because a backup job may depend on
+/// that mode, and causes a warning if other users have access.
 pub(crate) fn create_private(directory: &Path) -> io::Result<()> {
     if let Some(parent) = directory.parent() {
         fs::create_dir_all(parent)?;
@@ -371,7 +377,8 @@ pub(crate) fn lock(directory: &Path) -> Result<DirectoryLock, IdentityError> {
     hold(directory, file.try_lock(), file)
 }
 
-/// Keeps a node from using a directory while it is read, without changing it. `None` if it has no LOCK.
+/// Takes a shared lock on a data directory, so that no node can use the directory while the caller reads it. Creates no
+/// file, and returns `None` if LOCK does not exist.
 pub(crate) fn lock_to_read(directory: &Path) -> Result<Option<DirectoryLock>, IdentityError> {
     let path = directory.join(LOCK);
     match File::open(&path) {
@@ -395,7 +402,7 @@ fn hold(
     }
 }
 
-/// Refuses data without IDENTITY: better no node than one with a new identity on old data.
+/// Fails if a directory without IDENTITY contains data, because old data must never get a new identity.
 fn refuse_orphans(directory: &Path) -> Result<(), IdentityError> {
     for name in ["log", "state", "snapshots"] {
         if !is_empty(&directory.join(name))? {

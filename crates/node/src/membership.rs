@@ -37,23 +37,25 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
-/// An empty node cannot tell whether the cluster is new.
+/// Error text of a node that has no membership. The text advises on both cases, because an empty node cannot tell
+/// whether the cluster already exists.
 pub(crate) const NOT_A_MEMBER: &str = "this node is not a member of a cluster yet: if the cluster exists or was restored, \
     add the node with `ordo cluster add`; only for a new cluster, run `ordo cluster init` once, on any node";
 
-/// Time that a change may wait for its quorum, and a transfer for the new leader.
+/// Timeout for a membership change to commit, and for a leadership transfer to produce a new leader.
 const CHANGE_WITHIN: Duration = Duration::from_secs(10);
-/// Time that the other nodes have to show that they are there.
+/// Timeout for other nodes to respond when this node checks that they are alive.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// Entries that a node may lack and still be made a voter: it catches up on them in no time.
+/// Maximum number of log entries by which a node may lag and still count as caught up, for a promotion or a leadership
+/// transfer.
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
-/// Time after which a node that can't be reached may be: it may be starting.
+/// Delay before a retry after a transient failure, such as an unreachable node that may still be starting.
 const REACH_AGAIN: Duration = Duration::from_millis(200);
-/// Pause before the next attempt to finish a change that could not be finished.
+/// Pause between attempts to complete an interrupted membership change.
 const END_AGAIN: Duration = Duration::from_millis(500);
 
-/// Operations on the cluster for an operator. Served by the admin service; a call that needs the leader is refused on
-/// other nodes, with a hint at the leader.
+/// The operator's operations on the cluster's membership and leadership, as served by the admin service. A node that is
+/// not the leader refuses operations that need the leader, and names the leader if possible.
 pub struct Membership {
     pub(crate) raft: Raft,
     pub(crate) identity: Arc<Identity>,
@@ -64,17 +66,18 @@ pub struct Membership {
     pub(crate) resources: Arc<ClusterResources>,
     pub(crate) security: Arc<Security>,
     pub(crate) wall: WallClock,
-    /// Source of the cluster's id.
+    /// Generates the cluster id when the cluster is initialized.
     pub(crate) rng: Arc<std::sync::Mutex<StdRng>>,
-    /// Held during a change, so that two changes by one node can't interfere.
+    /// Held during a membership change or leadership transfer, so that this node runs only one at a time.
     pub(crate) changing: Mutex<()>,
-    /// The peer address in the membership at which this node has found itself.
+    /// This node's peer address in the membership, once a call to that address has been answered by this very process.
+    /// See `redirects.rs`.
     pub(crate) found_at: std::sync::Mutex<Option<String>>,
 }
 
 impl Membership {
-    /// Gives the cluster its id and its first members, those of this node's configuration. Called once, on any node;
-    /// after a failure it can be called again, and goes on where it stopped.
+    /// Initializes the cluster, with the `[[peers]]` of this node's configuration as its first members, and returns the
+    /// cluster id. Called once, on any node. After a failure, another call resumes the initialization.
     pub async fn init(&self) -> Result<Uuid, Failure> {
         let _alone = self.changing.lock().await;
         let initialized = self.raft.is_initialized().await;
@@ -89,7 +92,8 @@ impl Membership {
             ));
         }
         let (members, cluster_id) = self.find_members().await?;
-        // In the order of their numbers: of two attempts at once one loses at its first step, with nothing done.
+        // Nodes get the cluster id in order of node id, so that one of two concurrent attempts fails at the first node,
+        // before changing anything.
         for (node_id, member) in &members {
             self.adopt(*node_id, member, cluster_id).await?;
         }
@@ -100,20 +104,22 @@ impl Membership {
         initialized
             .map_err(|error| refused(format!("the cluster was not initialized: {error}")))?;
         tracing::info!(%cluster_id, "the cluster is initialized");
-        // For the operator's next command; without a leader within that time the cluster is there all the same.
+        // Wait for a leader so that the operator's next command finds one. The cluster is initialized even if the wait
+        // times out.
         let level = &self.peers.levels.cluster;
         self.wait(|metrics| metrics.current_leader.is_some() && level.unapplied().is_none())
             .await;
         Ok(cluster_id)
     }
 
-    /// Adds a running node that has no cluster yet, as a learner. Where a member of that number has another data
-    /// directory, `replace` removes that member first. May return a warning about its public address.
+    /// Adds a running node that belongs to no cluster yet, as a learner. If a member has the same node id but another
+    /// storage id, `replace` removes that member first. Returns a warning if the node's public address could not be
+    /// verified.
     pub async fn add(&self, node: PeerConfig, replace: bool) -> Result<Option<String>, Failure> {
         let _alone = self.changing.lock().await;
         let metrics = self.settled().await?;
         let found = self.identify(&node).await?;
-        // Consensus would take this leader's own log for that of the new node.
+        // The leader cannot replace itself: openraft would mistake the leader's own log for that of the new node.
         if node.node_id == self.own_id() && found.name.storage_id != self.identity.storage_id() {
             return Err(refused(format!(
                 "node {} is running with another data directory, and is the leader: stop that process, or run `ordo \
@@ -124,7 +130,7 @@ impl Membership {
         let known = metrics.membership_config.get_node(&node.node_id);
         let replaced = match known {
             None => false,
-            // Repeating the call after an answer was lost is fine.
+            // The node is already a member. The call is idempotent, so that a client can retry after a lost response.
             Some(known) if known.storage_id == found.name.storage_id => {
                 let public = node.public.is_empty() || known.public == node.public;
                 return if known.peer == node.peer && public {
@@ -192,8 +198,8 @@ impl Membership {
         }
     }
 
-    /// Changes the address of a member that now runs elsewhere with its own data directory. May return a warning about
-    /// its public address.
+    /// Changes the addresses of a member that has moved with its data directory. Returns a warning if the new public
+    /// address could not be verified.
     pub async fn move_node(&self, node: PeerConfig) -> Result<Option<String>, Failure> {
         let _alone = self.changing.lock().await;
         let metrics = self.settled().await?;
@@ -225,7 +231,7 @@ impl Membership {
             storage_id: known.storage_id,
         };
         let warning = self.check_public(node_id, &member).await?;
-        // Repeating the call after an answer was lost is fine.
+        // The call is idempotent, so that a client can retry after a lost response.
         if member == *known {
             self.agreed(&metrics).await?;
         } else {
@@ -235,12 +241,12 @@ impl Membership {
         Ok(warning)
     }
 
-    /// Removes a node.
+    /// Removes a node from the membership.
     pub async fn remove(&self, node_id: u64) -> Result<(), Failure> {
         let alone = self.changing.lock().await;
         let metrics = self.settled().await?;
         if node_id == self.own_id() {
-            // The next leader does it: whoever called is sent there.
+            // A leader does not remove itself. It transfers leadership, and redirects the caller to the new leader.
             self.check_quorum(Change::Remove(node_id), &Answers::new())
                 .await?;
             drop(alone);
@@ -250,7 +256,8 @@ impl Membership {
         self.take_out(&metrics, node_id).await
     }
 
-    /// Ends the conflict with a node that is not a member. The other members learn that with their next poll.
+    /// Records the operator's decision to abandon the data of an outsider: a non-member whose log conflicts with the
+    /// cluster's. The other members learn of the decision with their next poll.
     pub fn give_up_outsider(&self, node_id: u64) -> Result<(), Failure> {
         self.leading()?;
         self.peers
@@ -259,8 +266,8 @@ impl Membership {
             .map_err(refused)
     }
 
-    /// Hands leadership to a voter, by default to the most up-to-date one among those that have capacity. Returns the
-    /// new leader.
+    /// Transfers leadership to the voter `node_id`, or for `None` to the most up-to-date voter, preferring healthy ones
+    /// with enough memory and disk. Returns the new leader's id.
     pub async fn transfer(&self, node_id: Option<u64>) -> Result<u64, Failure> {
         let _alone = self.changing.lock().await;
         let metrics = self.leading()?;
@@ -283,7 +290,7 @@ impl Membership {
             Some(node_id) => {
                 self.peers.levels.check(node_id).map_err(unsupported)?;
                 self.peers.divergence.check(node_id).map_err(refused)?;
-                // It would hand leadership on at once.
+                // A node with a stalled disk would step down again immediately.
                 if !self.is_storing(node_id) {
                     return Err(refused(format!(
                         "the disk of node {node_id} hangs or is very slow"
@@ -319,7 +326,8 @@ impl Membership {
         }
     }
 
-    /// Hands leadership to a voter that has caught up and is known to have capacity. Returns the new leader.
+    /// Transfers leadership to a healthy voter that has caught up and is known to have spare memory and disk. Returns
+    /// the new leader's id.
     pub async fn transfer_to_ample_node(&self) -> Result<u64, Failure> {
         let _alone = self.changing.lock().await;
         let metrics = self.leading()?;
@@ -335,8 +343,8 @@ impl Membership {
         leader.ok_or_else(|| refused("no voter that has caught up and has capacity answers"))
     }
 
-    /// Hands leadership to a voter without waiting for a change of the membership, which could not be committed.
-    /// Returns the new leader.
+    /// Transfers leadership to the voter `node_id` because this leader has a fault. Does not wait for a membership
+    /// change in progress, which a faulty leader may be unable to commit. Returns the new leader's id.
     pub(crate) async fn give_way(&self, node_id: u64) -> Result<u64, Failure> {
         let voters = BTreeSet::from([node_id]);
         let leader = self.hand_to(&self.leading()?, &voters).await?;
@@ -345,7 +353,7 @@ impl Membership {
 }
 
 impl Membership {
-    /// Asks the node at a peer address who it is. Refuses a node of another number.
+    /// Asks the node at `node.peer` for its identity. Fails if the node there has another node id.
     async fn identify(&self, node: &PeerConfig) -> Result<Identified, Failure> {
         let found = self.peers.identify(node.node_id, &node.peer).await;
         let found = found.map_err(|status| unreachable(node.node_id, &node.peer, &status))?;
@@ -367,7 +375,8 @@ impl Membership {
         self.identity.node_id()
     }
 
-    /// Consensus metrics, if this node leads; otherwise a refusal that names the leader.
+    /// Returns the Raft metrics if this node is the leader, and otherwise an error that redirects the caller to the
+    /// leader.
     fn leading(&self) -> Result<RaftMetrics<TypeConfig>, Failure> {
         let metrics = self.metrics();
         if metrics.membership_config.nodes().next().is_none() {
@@ -381,14 +390,15 @@ impl Membership {
         }
     }
 
-    /// The same, after finishing any membership change that was left half done.
+    /// Completes any membership change that was left in joint consensus, and then returns the Raft metrics. Fails with
+    /// a redirect if this node is not the leader.
     async fn settled(&self) -> Result<RaftMetrics<TypeConfig>, Failure> {
         let metrics = self.leading()?;
         let membership = metrics.membership_config.membership();
         let [_, .., wanted] = membership.get_joint_config().as_slice() else {
             return Ok(metrics);
         };
-        // The first half of the change may not be committed yet, and consensus refuses the second half before that.
+        // The joint membership may not be committed yet, and openraft refuses the final membership until then.
         if !self.committed(&metrics).await {
             return Err(slow());
         }
@@ -406,8 +416,9 @@ impl Membership {
         }
     }
 
-    /// Waits until the membership in `metrics` is final. A leader acts on a membership as soon as it has written it,
-    /// which may yet come to nothing; and the leader may have been replaced without noticing.
+    /// Waits until the membership in `metrics` is committed, and confirms with a quorum that this node still leads
+    /// under that membership. Call this before replying on the basis of the membership alone: a membership takes effect
+    /// when written and may still be lost, and a deposed leader may not have noticed its successor.
     async fn agreed(&self, metrics: &RaftMetrics<TypeConfig>) -> Result<(), Failure> {
         let written = metrics.membership_config.log_id();
         let confirmed = async {
@@ -426,7 +437,7 @@ impl Membership {
         }
     }
 
-    /// Waits until the membership in `metrics` is committed.
+    /// Waits until the membership in `metrics` is committed. Returns false on a timeout.
     async fn committed(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         let written = metrics.membership_config.log_id();
         self.wait(|now| now.local_committed >= *written).await
@@ -456,7 +467,7 @@ impl Membership {
         }
     }
 
-    /// Removes a node other than this one.
+    /// Removes a member other than this node, provided that the remaining voters keep a healthy quorum.
     async fn take_out(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
@@ -476,11 +487,11 @@ impl Membership {
         }
     }
 
-    /// Finishes changes that an earlier leader did not live to finish, whenever this node leads, until `stop` is
-    /// cancelled; and keeps connections pointed at the addresses in the membership.
+    /// Completes interrupted membership changes whenever this node leads, and keeps the peer addresses in step with the
+    /// membership. Runs until `stop` is canceled.
     ///
-    /// A change of voters takes two entries: between them both the old and the new voters decide. openraft leaves the
-    /// second entry to whoever asked for the change, and so to nobody when that leader is gone.
+    /// A change of voters takes two log entries, between which the cluster is in joint consensus. openraft leaves the
+    /// second entry to the caller that requested the change, so nobody writes that entry if the leader dies in between.
     pub(crate) async fn end_changes(self: Arc<Self>, stop: CancellationToken) {
         let mut metrics = self.raft.server_metrics();
         loop {
@@ -508,7 +519,7 @@ impl Membership {
     }
 
     async fn end_change(&self) {
-        // A change that this node is making itself is finished before this lock is free.
+        // If this node is in the middle of a change of its own, that change ends before the lock is acquired.
         let _alone = self.changing.lock().await;
         if let Err(failure) = self.settled().await {
             tracing::warn!(
@@ -518,7 +529,7 @@ impl Membership {
         }
     }
 
-    /// Waits until `holds` returns true, at most for [`CHANGE_WITHIN`]. Returns its last answer.
+    /// Waits until the Raft metrics satisfy `holds`. Returns false if [`CHANGE_WITHIN`] passes or Raft stops first.
     async fn wait(&self, mut holds: impl FnMut(&RaftMetrics<TypeConfig>) -> bool) -> bool {
         let mut metrics = self.raft.metrics();
         let wait = async {
@@ -544,7 +555,7 @@ fn unsupported(error: Unsupported) -> Failure {
 fn unreachable(node_id: u64, address: &str, status: &Status) -> Failure {
     let text = |why: &str| format!("node {node_id} at {address} can't be reached: {why}");
     let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
-    // A plaintext caller gets the reason in the connection's GOAWAY frame.
+    // A port that requires TLS tells a plaintext caller so in the HTTP/2 GOAWAY frame.
     if causes
         .clone()
         .any(|cause| cause.to_string().contains(ordo_tls::NEEDS_TLS))
@@ -560,13 +571,14 @@ fn unreachable(node_id: u64, address: &str, status: &Status) -> Failure {
         return refused(text(&error.to_string()));
     }
     match status.code() {
-        // It is there, and does not know the call.
+        // A gRPC server answered, but does not implement the peer service.
         Code::Unimplemented => refused(text("this is not a node's `peer` address")),
         Code::InvalidArgument => refused(text(status.message())),
         _ => refused(text(status.message())).retry_after(REACH_AGAIN),
     }
 }
 
+/// Returns the error for a membership change that was not committed in time, and whose outcome is therefore unknown.
 fn slow() -> Failure {
     let text = format!(
         "no quorum agreed within {} s; the change may still be made",
@@ -575,6 +587,7 @@ fn slow() -> Failure {
     Failure::new(Reason::OutcomeUnknown, text)
 }
 
+/// Returns the last log index that this leader knows to be replicated to `node_id`.
 fn matched(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> Option<u64> {
     let progress = metrics.replication.as_ref()?.get(&node_id)?.as_ref()?;
     Some(progress.index)
@@ -585,7 +598,7 @@ fn votes(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> bool {
     voters.any(|voter| voter == node_id)
 }
 
-/// Advice about a member whose data directory is not the one in the membership.
+/// Returns the error text, with advice, for a member whose storage id is not the one recorded in the membership.
 fn replaced(node_id: u64, member: &Member) -> String {
     format!(
         "node {node_id} was replaced: its data directory is not the one recorded in the membership, so it does not \

@@ -52,23 +52,25 @@ use crate::config::RaftTiming;
 use openraft::{SnapshotPolicy, StepDownPolicy};
 use std::sync::Arc;
 
-/// Most entries in one append. The storage's limit in bytes is usually reached first.
+/// Maximum number of entries in one append request. The storage layer's limit in bytes is usually reached first.
 const PAYLOAD_ENTRIES_MAX: u64 = 1_024;
-/// Least number of entries that are purged after a snapshot.
+/// Minimum number of log entries purged at a time after a snapshot.
 pub(crate) const PURGE_ENTRIES_MIN: u64 = 256;
 
-/// Configuration of openraft. On a node that `archives` its log openraft purges only on request, because it does not know
-/// where the archive ends; `serve/compact.rs` applies `raft.keep_entries` there.
+/// Builds openraft's configuration. If the node `archives` its log for backups, openraft's automatic purging is
+/// disabled, because openraft does not know which entries are archived; `serve/compact.rs` then applies
+/// `raft.keep_entries`.
 ///
 /// # Panics
-/// Never: the configuration was checked.
+/// If `timing` is invalid, which loading the configuration rules out.
 pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc<openraft::Config> {
-    // All nodes have the same entries, and should not all write their state to the disk at once.
+    // Stagger the snapshot interval by node id. All nodes have the same entries, and would otherwise write their
+    // snapshots at the same time.
     let sooner = timing.snapshot_entries / 5 * (node_id % 3);
     let config = openraft::Config {
         cluster_name: "ordo".to_owned(),
         heartbeat_interval: timing.heartbeat_ms,
-        // A node that avoids leadership is the last whose timer fires.
+        // A node that avoids leadership gets the longest election timeout, so that the others stand first.
         election_timeout_min: if timing.avoid_leadership {
             timing.election_ms_max - 1
         } else {
@@ -83,19 +85,22 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc
             timing.keep_entries
         },
         purge_batch_size: PURGE_ENTRIES_MIN,
-        // A follower gets a snapshot when the log no longer has the entries that it lacks, not for being slow: entries
-        // are cheaper to send than the whole state.
+        // The threshold is high so that a follower gets a snapshot only when the entries that it lacks are purged, and
+        // not merely for lagging. Entries are cheaper to send than the whole state.
         replication_lag_threshold: timing.snapshot_entries.saturating_mul(4),
-        // Longest time without progress in a transfer or an installation; neither has a limit of its own.
+        // Used as an inactivity timeout, in milliseconds. The total time to send and install a snapshot is unlimited.
         install_snapshot_timeout: 120_000,
         removed_leader_step_down: StepDownPolicy::After(timing.heartbeat_ms),
-        // See `candidacy.rs`.
+        // Elections start disabled. `candidacy.rs` enables them once the membership lists this node with its own
+        // storage id.
         enable_elect: false,
         enable_pre_vote: Some(true),
         // A leader without a quorum pauses its heartbeats. Otherwise a follower that still receives them would refuse
-        // its vote to the others for ever. The pause covers that follower's lease and its time-out, with a margin.
+        // to vote for other candidates forever. The pause covers that follower's leader lease and election timeout,
+        // with a margin.
         quorum_loss_probe_interval: Some(2 * timing.election_ms_max + 3 * timing.heartbeat_ms),
-        // A restarted leader would stand for election without Pre-Vote, and could depose its successor.
+        // With this option, a restarted leader would stand for election without a Pre-Vote, and could depose its
+        // successor.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         backoff: Some("100ms 200ms ...1000ms".to_owned()),

@@ -1,4 +1,5 @@
-//! Recovery from a lock-out. Whoever can write to a running node's data directory asks it for a temporary admin token.
+//! Recovery from an admin lockout. Anyone who can write to a running node's data directory can request a temporary
+//! admin token by leaving a file there.
 
 use ordo_core::access::{TOKEN_PREFIX, TokenHash};
 use ordo_wire::token::Secret;
@@ -10,21 +11,21 @@ use std::time::Duration;
 
 /// Time for which a recovery token is valid.
 pub const VALID_FOR: Duration = Duration::from_secs(3_600);
-/// The request, in the data directory. The node removes it once the cluster has the token.
+/// Name of the request file in the data directory. The node removes the file once the token is committed.
 const FILE: &str = "RECOVER";
 
-/// A request for an admin token. It has only the hash of the secret.
+/// A request for a temporary admin token. Holds only the hash of the token's secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The token's identity.
+    /// The identity under which the token authenticates, `token:recovery-` followed by the time of the request.
     pub identity: String,
-    /// When it expires, in milliseconds since 1970.
+    /// When the token expires, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
     pub(crate) hash: TokenHash,
 }
 
 impl Request {
-    /// A request for `secret`, made at `now_ms`.
+    /// Creates a request for a token with this `secret`, valid for `VALID_FOR` from `now_ms`.
     #[must_use]
     pub fn new(secret: &Secret, now_ms: u64) -> Self {
         Self {
@@ -34,11 +35,11 @@ impl Request {
         }
     }
 
-    /// Puts the request into a data directory, in place of any earlier one. Returns the file's path: it disappears when
-    /// the token is valid, and removing it withdraws the request.
+    /// Writes the request to a node's data directory, replacing any earlier request. Returns the file's path. The node
+    /// removes the file once the token is valid; removing the file earlier withdraws the request.
     ///
     /// # Errors
-    /// The directory is not that of a node, or cannot be written.
+    /// If `data_dir` is not a node's data directory, or cannot be written.
     pub fn submit(&self, data_dir: &Path) -> io::Result<PathBuf> {
         if !data_dir.join(crate::identity::IDENTITY).try_exists()? {
             let text = "it is not the data directory of a node";
@@ -47,13 +48,13 @@ impl Request {
         let new = path(data_dir).with_extension("new");
         let path = path(data_dir);
         std::fs::write(&new, serde_json::to_vec(self)?)?;
-        // The node may run as another user.
+        // Make the file world-readable, because the node may run as another user.
         std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o644))?;
         std::fs::rename(new, &path)?;
         Ok(path)
     }
 
-    /// The request that waits in a data directory, if any.
+    /// Reads the pending request from a data directory, if there is one.
     pub(crate) async fn read(data_dir: &Path) -> io::Result<Option<Self>> {
         match tokio::fs::read(path(data_dir)).await {
             Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
@@ -62,7 +63,7 @@ impl Request {
         }
     }
 
-    /// Removes the request, unless another has replaced it.
+    /// Removes the request file, unless another request has replaced this one.
     pub(crate) async fn remove(&self, data_dir: &Path) -> io::Result<()> {
         if Self::read(data_dir).await?.as_ref() == Some(self) {
             tokio::fs::remove_file(path(data_dir)).await

@@ -1,4 +1,4 @@
-//! Runs a whole node: opens, serves, watches and stops it.
+//! The life cycle of a node: startup, serving, failure detection and shutdown.
 
 mod access;
 mod activity;
@@ -66,13 +66,14 @@ use storage::{Threads, open_storage};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// A running node. Stop it with [`ServeHandle::shutdown`]: dropping it does not hand over leadership.
+/// A running node. Stop the node with [`ServeHandle::shutdown`], because dropping the handle does not transfer
+/// leadership.
 pub struct ServeHandle {
-    /// Address for clients.
+    /// The address on which the node listens for clients.
     pub public: SocketAddr,
-    /// Address for other nodes.
+    /// The address on which the node listens for other nodes.
     pub peer: SocketAddr,
-    /// Address of health and metrics.
+    /// The address of the HTTP server for health checks and metrics.
     pub http: SocketAddr,
     pub(crate) context: Arc<Context>,
     servers: Servers,
@@ -90,13 +91,13 @@ impl fmt::Debug for ServeHandle {
     }
 }
 
-/// Runs a node until `shutdown` resolves, then stops it in good order: leadership goes to another node, streams end,
-/// and work in progress reaches the disk. `shutdown` is first polled once the node is serving.
-/// A node that is rebuilt stops and starts again within this call.
+/// Runs a node until `shutdown` resolves, then stops the node gracefully: transfers leadership, ends the streams, and
+/// flushes work in progress to disk. `shutdown` is first polled once the node is serving. A node that is being rebuilt
+/// restarts within this call.
 ///
 /// # Errors
-/// When the node can't start, or can't go on. The caller logs the error, once, and ends the process with
-/// [`ServeError::exit_status`]; nothing is retried.
+/// If the node cannot start, or has a fatal failure. Nothing is retried: the caller logs the error once, and exits with
+/// [`ServeError::exit_status`].
 pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     let mut node = start(config, Seams::default()).await?;
     let mut shutdown = std::pin::pin!(shutdown);
@@ -114,12 +115,13 @@ pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result
     }
 }
 
-/// Ends the process when any thread panics: a node that lost a thread is not the node that the others count on.
+/// Installs a panic hook that aborts the process when any thread panics. A node that has lost a thread could look alive
+/// to its peers without doing its work.
 pub fn abort_on_panic() {
     const PANIC_REPORTED_WITHIN: Duration = Duration::from_secs(5);
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // Standard error may be blocked.
+        // Abort after a timeout even if printing the panic blocks on standard error.
         let _ = std::thread::Builder::new().spawn(|| {
             #[allow(
                 clippy::disallowed_methods,
@@ -141,13 +143,13 @@ fn storage_failed(error: impl fmt::Display) -> ServeError {
 /// Starts a node.
 ///
 /// # Errors
-/// When a configured file can't be used, an address is taken, or the data directory is damaged or belongs to another node.
-#[inline(never)] // and boxed, so that it is compiled here: see the release profile in Cargo.toml
+/// If a configured file is unusable, an address is in use, or the data directory is damaged or belongs to another node.
+#[inline(never)] // and boxed, so that the future is compiled in this crate: see Cargo.toml's release profile
 pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<ServeHandle, ServeError>> {
     Box::pin(start_with(config, seams, Production))
 }
 
-/// [`start`] with other parts, for simulations.
+/// Starts a node like [`start`], but with replaceable `components`, for simulations.
 ///
 /// # Errors
 /// See [`start`].
@@ -160,7 +162,7 @@ pub async fn start_with<P: Components>(
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
-    // Before the data is opened, since a taken port is the most common mistake.
+    // Bind the ports before opening the data, since a port in use is the most common mistake.
     let listeners = servers::listen(&config, &mut seams).await?;
     let (public, peer, http) = listeners.addresses();
     let basis = Basis::new(config, files, &seams)?;
@@ -209,7 +211,7 @@ pub async fn start_with<P: Components>(
     })
 }
 
-/// What a node is, before anything of it runs.
+/// The parts of a node that are created first, before storage, the state machine and Raft are started.
 struct Basis {
     config: Arc<Config>,
     identity: Arc<Identity>,
@@ -252,7 +254,7 @@ impl Basis {
         })
     }
 
-    /// Joins it with what was started since.
+    /// Builds the node's shared `Context` from these parts and the components that were started afterward.
     fn context(self, raft: Raft, log: Log, store: StateStore, intake: Intake) -> Context {
         let sync_seconds = self.metrics.liveness.sync_seconds.clone();
         log.on_sync(move |took| sync_seconds.observe(took.as_secs_f64()));

@@ -1,4 +1,5 @@
-//! A node's own part in its rebuild. The leader's part is in `membership/rebuild.rs`.
+//! The side of a rebuild that runs on the node being rebuilt. A rebuild replaces a node's data with a copy from the
+//! leader, whose side is in `membership/rebuild.rs`.
 
 use crate::identity::markers::{Marker, RebuildRecord};
 use crate::identity::{Identity, IdentityError};
@@ -7,11 +8,11 @@ use ordo_wire::v1::{ClusterProblem, ClusterProblemKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// The rebuild of this node, if one has begun.
+/// Tracks the rebuild of this node, if one is in progress.
 pub(crate) struct Rebuilding {
     identity: Arc<Identity>,
     record: Mutex<Option<RebuildRecord>>,
-    /// Canceled when the node has to start again, which drops its data.
+    /// Canceled when the node must restart to continue its rebuild. The restart deletes the node's data.
     pub(crate) restart: CancellationToken,
 }
 
@@ -28,7 +29,7 @@ impl Rebuilding {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the record of a rebuild that began before this start.
+    /// Loads the file REBUILD, which exists if a rebuild was in progress when the node last stopped.
     pub(crate) fn load(&self) -> Result<(), IdentityError> {
         *self.lock() = RebuildRecord::read(self.identity.data_dir())?;
         Ok(())
@@ -38,10 +39,10 @@ impl Rebuilding {
         self.lock().clone()
     }
 
-    /// Stores the leader's record, and acts on it.
+    /// Persists a rebuild record sent by the leader, and triggers a restart if the record permits dropping the data.
     pub(crate) fn accept(&self, new: RebuildRecord) -> Result<(), IdentityError> {
         let mut record = self.lock();
-        // A late request must not take back the permission to drop the data.
+        // A delayed older request must not revoke the permission to delete the data.
         if self.restart.is_cancelled() {
             return Ok(());
         }
@@ -53,8 +54,8 @@ impl Rebuilding {
         Ok(())
     }
 
-    /// Removes the record once the node has applied a membership in which its new storage has the former role, or has
-    /// joined another cluster.
+    /// Removes the rebuild record if the rebuild is over: either the `applied` membership lists this node with its new
+    /// storage id and former role, or the node has joined another cluster.
     pub(crate) fn finish(&self, applied: &Membership) -> Result<(), IdentityError> {
         let node_id = self.identity.node_id();
         let storage_id = self.identity.storage_id();
@@ -74,7 +75,7 @@ impl Rebuilding {
         Ok(())
     }
 
-    /// A sentence for the cluster's status while the rebuild is unfinished.
+    /// Returns a problem for the cluster status while this node's rebuild is unfinished.
     pub(crate) fn problem(&self) -> Option<ClusterProblem> {
         let node_id = self.identity.node_id();
         self.lock().is_some().then(|| {

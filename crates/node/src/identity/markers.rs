@@ -1,7 +1,8 @@
-//! The files DIVERGED and REBUILD of a data directory, and dropping the data when the second says so.
+//! The marker files DIVERGED and REBUILD in a data directory, and the deletion of the node's data when REBUILD calls
+//! for it.
 //!
-//! Both name the cluster and the storage that they are about, so neither affects a directory that has got another
-//! identity since.
+//! Both files record a cluster id and a storage id, so a stale file has no effect once the directory has a new
+//! identity.
 
 use super::{IDENTITY, IdentityError, lock, parse, remove, sync_directory};
 use crate::config::Config;
@@ -47,12 +48,12 @@ pub(crate) trait Marker: Serialize + DeserializeOwned {
     }
 }
 
-/// The state differed from that of an agreeing majority.
+/// The file DIVERGED, which records that this node's state hash differed from the one on which a majority agreed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Diverged {
     pub(crate) cluster_id: Uuid,
     pub(crate) storage_id: Uuid,
-    /// The log index at which it did.
+    /// The log index at which the state hashes differed.
     pub(crate) index: u64,
 }
 
@@ -60,16 +61,17 @@ impl Marker for Diverged {
     const FILE: &'static str = "DIVERGED";
 }
 
-/// The node is being rebuilt. This file outlives its data, so that any leader can continue.
+/// The file REBUILD, which records that this node is being rebuilt. The file survives the deletion of the node's data,
+/// so that any leader can continue the rebuild.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RebuildRecord {
     pub(crate) cluster_id: Uuid,
-    /// The storage id whose data is dropped.
+    /// The node's storage id before the rebuild, which identifies the data to delete.
     pub(crate) storage_id: Uuid,
     pub(crate) was_voter: bool,
-    /// Its address for clients in the membership.
+    /// The node's client address, as the membership had it before the rebuild.
     pub(crate) public: String,
-    /// True once the cluster has committed that it no longer votes.
+    /// True if the node may delete its data, because a membership in which the node does not vote has been committed.
     pub(crate) may_drop: bool,
 }
 
@@ -77,10 +79,10 @@ impl Marker for RebuildRecord {
     const FILE: &'static str = "REBUILD";
 }
 
-/// Empties the data directory if a rebuild has asked for that. Runs before the directory is opened.
+/// Deletes the node's data and identity if the file REBUILD permits it. Must run before the data directory is opened.
 pub(crate) fn drop_data_if_due(config: &Config) -> Result<(), IdentityError> {
     let directory = &config.data_dir;
-    // Whatever keeps the directory from being read is reported when it is opened.
+    // An unreadable data directory also returns here. That error is reported when the directory is opened.
     if !directory.join(RebuildRecord::FILE).exists() {
         return Ok(());
     }
@@ -98,12 +100,13 @@ pub(crate) fn drop_data_if_due(config: &Config) -> Result<(), IdentityError> {
         empty(&directory.join(name))?;
     }
     Diverged::remove(directory)?;
-    // Last, so that a start after a crash gets here again, and no old data gets a new identity.
+    // IDENTITY is removed last, so that a start after a crash repeats the deletion and no old data gets a new identity.
     remove(&path)?;
     sync_directory(directory)
 }
 
-/// Removes the contents of a directory. The directory stays, since it may be a mount point or a link to another disk.
+/// Removes the contents of a directory but not the directory itself, which may be a mount point or a link to another
+/// disk.
 fn empty(directory: &Path) -> Result<(), IdentityError> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

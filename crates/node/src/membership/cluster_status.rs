@@ -1,4 +1,4 @@
-//! The cluster's status as one node knows it.
+//! Builds the cluster status from this node's point of view.
 
 use super::{Membership, matched};
 use crate::checks::cut_off_clients::LiveLeader;
@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Time to compute the hash of the whole state, before a status is sent without it.
+/// Timeout for hashing the whole state. After the timeout, the status is returned without a hash.
 const HASH_WITHIN: Duration = Duration::from_secs(60);
 
 impl Membership {
-    /// Status of the cluster as this node knows it.
+    /// Returns the cluster status as this node sees it. A leader first confirms its leadership with a quorum.
     pub async fn status(&self, with_state_hash: bool) -> v1::GetClusterStatusResponse {
         let hash = if with_state_hash {
             self.state_hash().await
@@ -27,18 +27,18 @@ impl Membership {
         self.describe(leader_confirmed, hash)
     }
 
-    /// Returns true if this node leads, and no other node knows a later leader.
+    /// Returns true if this node is the leader, and no peer has reported following a newer leader.
     fn leads(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         metrics.state.is_leader() && self.peers.liveness.later_leader(metrics.vote).is_none()
     }
 
-    /// The term in which this node leads, if it does.
+    /// Returns the current term if this node is the leader.
     pub(crate) fn leading_term(&self) -> Option<u64> {
         let metrics = self.metrics();
         self.leads(&metrics).then_some(metrics.current_term)
     }
 
-    /// The leader, if it is another node and responds to this one.
+    /// Returns the current leader if that is another node and has recently responded to this node's probes.
     pub(crate) fn live_leader(&self) -> Option<LiveLeader> {
         let metrics = self.metrics();
         let node_id = metrics.current_leader?;
@@ -47,7 +47,9 @@ impl Membership {
         responds.then_some(LiveLeader { node_id, term })
     }
 
-    /// The status without asking anybody. `hash` is that of the state, with its index.
+    /// Builds the cluster status from local knowledge, without contacting other nodes. `is_confirmed` is true if a
+    /// quorum has just confirmed this node as the leader. `hash` is an applied log index and the state hash at that
+    /// index.
     pub(crate) fn describe(
         &self,
         is_confirmed: bool,
@@ -177,7 +179,7 @@ impl Membership {
         }
     }
 
-    /// Says if this node is a member that has no leader, or leads without a quorum.
+    /// Returns a problem text if this node is a member that knows no leader, or is a leader without a quorum.
     fn leader_problem(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
@@ -185,7 +187,7 @@ impl Membership {
     ) -> Option<String> {
         metrics.membership_config.nodes().next()?;
         let own = self.own_id();
-        // Consensus may be waiting for the disk, which is reported as such.
+        // Raft may just be waiting for this node's stalled disk, which is reported as a separate problem.
         if !self.is_storing(own) {
             return None;
         }
@@ -193,12 +195,12 @@ impl Membership {
             let text = || format!("node {own} is the leader, but no quorum responds to it");
             return (!is_confirmed && self.leads(metrics)).then(text);
         }
-        // Consensus goes on naming a leader that has long been silent.
+        // openraft keeps reporting the last leader even after a long time without contact.
         let has_none = metrics.current_leader.is_none() || self.resources.is_apart(&self.raft);
         has_none.then(|| format!("node {own} knows no leader"))
     }
 
-    /// Hash of the whole state, with the index that it belongs to.
+    /// Hashes the whole state, and returns the applied log index with the hash. Returns `None` on a timeout or failure.
     async fn state_hash(&self) -> Option<(u64, Vec<u8>)> {
         let hash = timeout(HASH_WITHIN, self.machine.state_hash())
             .await
@@ -207,7 +209,8 @@ impl Membership {
         Some((hash.index, hash.hash.to_be_bytes().to_vec()))
     }
 
-    /// Client addresses of the other nodes from the configuration, as long as this node is not a member.
+    /// Returns the client addresses of the other nodes in this node's configuration, or an empty list once this node
+    /// has a membership.
     fn configured_addresses(&self, metrics: &RaftMetrics<TypeConfig>) -> Vec<String> {
         if metrics.membership_config.nodes().next().is_some() {
             return Vec::new();

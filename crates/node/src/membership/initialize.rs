@@ -1,4 +1,4 @@
-//! Initialization of a cluster: finds its first members and the id that they are given.
+//! Steps of `ordo cluster init`: finds the first members, and gives them the cluster id.
 
 use super::{Membership, refused, unreachable, unsupported};
 use crate::ids::draw_uuid;
@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 impl Membership {
-    /// Identifies the node at each configured address. Returns them with the cluster's id: the one that an earlier
-    /// attempt gave to some of them, or a new one for the highest feature level that all of them support.
+    /// Identifies the node at each `[[peers]]` address, and returns these members with the cluster id to use. The id is
+    /// the one that an earlier attempt gave to some of the nodes, or else a new one that encodes the highest feature
+    /// level that all of them support.
     pub(super) async fn find_members(&self) -> Result<(BTreeMap<u64, Member>, Uuid), Failure> {
         let mut members = BTreeMap::new();
         let mut cluster_id = self.identity.cluster_id();
-        // The lowest of the nodes' highest levels, and whose it is.
+        // The highest feature level that all nodes so far support, and the id of the node that limits it.
         let mut lowest = (SUPPORTED, self.own_id());
         for peer in &self.config.peers {
             let at = format!("node {} at {}", peer.node_id, peer.peer);
@@ -55,8 +56,8 @@ impl Membership {
         Ok((members, cluster_id))
     }
 
-    /// Refuses a node that does not support the cluster's feature level. The first release can be distinguished from
-    /// later ones only by a call that needs the cluster's id.
+    /// Fails if the node does not support the cluster's feature level. Must run after the node has adopted the cluster
+    /// id, because only a call that requires the id can tell Ordo's first release from later ones.
     pub(super) async fn check_adopted(&self, node_id: u64, member: &Member) -> Result<(), Failure> {
         if node_id == self.own_id() {
             return Ok(());
@@ -66,6 +67,7 @@ impl Membership {
         self.peers.levels.check(node_id).map_err(unsupported)
     }
 
+    /// Makes a node, which may be this one, durably record that it belongs to `cluster_id`.
     pub(super) async fn adopt(
         &self,
         node_id: u64,

@@ -1,4 +1,4 @@
-//! Makes a learner a voter, once it has shown that it has the cluster's state.
+//! Promotes a learner to voter, once a comparison of state hashes shows that the learner has the cluster's state.
 
 use super::{
     CAUGHT_UP_ENTRIES, Membership, REACH_AGAIN, matched, refused, replaced, unknown, unreachable,
@@ -14,18 +14,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time that one call waits for a comparison, which goes on afterwards.
+/// Maximum time that one promotion call waits for the comparison of state hashes. The comparison continues after the
+/// timeout.
 const COMPARED_WITHIN: Duration = Duration::from_secs(5);
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 impl Membership {
-    /// Makes a learner that has caught up a voter, if its state hash is known to be a voter's.
+    /// Promotes a learner to voter, provided that the learner has caught up and its state hash matches a voter's.
     pub async fn promote(&self, node_id: u64) -> Result<(), Failure> {
         self.promote_with(node_id, true).await
     }
 
-    /// The same, but a slow comparison refuses the call only if the caller requires one. Clients before version 0.6 do
-    /// not repeat a refused promotion.
+    /// Promotes a learner to voter. If the state hashes cannot be compared in time, the call fails if
+    /// `requires_comparison` is true, and otherwise promotes anyway. The latter serves clients before version 0.6,
+    /// which do not retry a refused promotion.
     pub(crate) async fn promote_with(
         &self,
         node_id: u64,
@@ -66,7 +68,7 @@ impl Membership {
             .compare_learner(node_id, &member, requires_comparison)
             .await?
         {
-            // A node may have failed meanwhile.
+            // Check the quorum again, because a node may have failed during the wait for the comparison.
             self.check_quorum(Change::Promote(node_id), &Answers::new())
                 .await?;
         }
@@ -74,8 +76,8 @@ impl Membership {
             .await
     }
 
-    /// Refuses a learner whose state hash differs, or is not known in time although that `is_required`. Returns true if
-    /// it had to wait.
+    /// Waits until the learner's state hash has been compared with a voter's. Fails if the hashes differ, or if the
+    /// wait times out and `is_required` is true. Returns true if any waiting was necessary.
     async fn compare_learner(
         &self,
         node_id: u64,

@@ -1,7 +1,9 @@
-//! Checks a member's address for clients before it goes into the membership. A wrong one locks them out once it leads.
+//! Verifies a member's public (client) address before the address is written to the membership. A wrong address would
+//! lock clients out once that member becomes the leader.
 //!
-//! With TLS or roles, a node has no credentials with which to ask who is at that address. It therefore connects a few
-//! times, and asks the member over its peer port whether the connections have arrived.
+//! With TLS or access control, the leader has no client credentials with which to ask who listens at the address. The
+//! leader therefore opens a few connections to the address, and asks the member over the peer port whether they
+//! arrived.
 
 use super::{ANSWER_WITHIN, Membership, refused};
 use crate::config::{AccessMode, PeerConfig};
@@ -13,13 +15,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-/// More than one, so that a client that happens to connect is no proof.
+/// Number of test connections opened to the public address. With only one, an unrelated client's connection could be
+/// mistaken for it.
 const CONNECTIONS: u64 = 4;
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 impl Membership {
-    /// Refuses a public address at which something else answers. Returns a warning if the member was not found there
-    /// for another reason: an address that works for clients need not work from this machine.
+    /// Fails if something other than the member answers at the member's public address. Only returns a warning if the
+    /// check is inconclusive, because an address that works for clients may be unreachable from this machine.
     pub(super) async fn check_public(
         &self,
         node_id: u64,
@@ -79,7 +82,8 @@ impl Membership {
             if self.has_accepted(&node, before + CONNECTIONS).await? {
                 return Ok(None);
             }
-            // A proxy that ends TLS passes on no connection without a handshake. The configuration can vouch for one.
+            // A TLS-terminating proxy does not forward the test connections, which make no handshake. So with TLS or
+            // access control, an address that matches the member's own configuration only gets a warning.
             if may_ask || *public != found.public {
                 return Err(wrong("something else answers there"));
             }
@@ -87,7 +91,8 @@ impl Membership {
         Ok(warning("the leader cannot tell what answers"))
     }
 
-    /// Waits a moment for the node's port for clients to have accepted this many connections.
+    /// Waits briefly until the node's public port has accepted at least `connections` connections since the node
+    /// started. Returns false on a timeout.
     async fn has_accepted(&self, node: &PeerConfig, connections: u64) -> Result<bool, Failure> {
         let began = Instant::now();
         loop {

@@ -1,8 +1,9 @@
-//! Checks that the cluster goes on after a change of its voters.
+//! Checks that the cluster would keep a working quorum after a change of its voters.
 //!
-//! Consensus acts on a membership as soon as it is written, so a change that leaves no quorum cannot be taken back. A
-//! heartbeat is too little evidence, because a node whose disk hangs still responds to it. The leader therefore writes
-//! an empty entry, and counts only the nodes that have stored it and have just received a large probe.
+//! A Raft membership takes effect as soon as it is written, so a change that leaves no quorum cannot be undone.
+//! Heartbeats are insufficient evidence of health, because a node whose disk hangs still responds to them. The leader
+//! therefore writes an empty log entry, and counts only the nodes that have stored that entry and have just received a
+//! large probe (a padded request that detects MTU problems).
 
 use super::{Membership, REACH_AGAIN, refused};
 use crate::raft::{LARGE_PROBE_EVERY, probe};
@@ -13,12 +14,13 @@ use ordo_wire::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Time that the nodes have to store the entry. A refusal takes this long.
+/// Timeout for the nodes to store the empty test entry. Refusing a change because of unhealthy nodes takes this long.
 const STORED_WITHIN: Duration = Duration::from_secs(5);
 const ASSESS_EVERY: Duration = Duration::from_millis(20);
 
 impl Membership {
-    /// Refuses a change after which the cluster would not go on. `answers` names further nodes that do not count.
+    /// Fails if the cluster would have no working quorum after `change`. `answers` maps the ids of further nodes that
+    /// must not count as healthy to the reason.
     pub(super) async fn check_quorum(
         &self,
         change: Change,
@@ -31,7 +33,8 @@ impl Membership {
             while self.raft.write_blank().await.is_err() {
                 sleep(REACH_AGAIN).await;
             }
-            // A node that the change needs may store it only after the commit.
+            // Keep waiting after the commit: a node that the change depends on may store the entry later than the
+            // quorum did.
             std::future::pending().await
         };
         let decide = async {
@@ -53,7 +56,8 @@ impl Membership {
                     return Ok(after);
                 };
                 if obstacle == Obstacle::TooFewVoters || began.elapsed() >= STORED_WITHIN {
-                    // A leader without a quorum writes nothing, for which no node is to blame.
+                    // A leader without a quorum cannot append the test entry. Do not blame nodes for lacking an entry
+                    // that was never written.
                     let after = through(index.min(status.last_log_index));
                     return Err(refusal(change, after.obstacle.unwrap_or(obstacle), &after));
                 }
@@ -67,7 +71,8 @@ impl Membership {
         }
     }
 
-    /// The members at which a large probe does not arrive. The regular probes take several seconds to find that.
+    /// Sends a large probe to every other member now, and returns the ids of those that do not respond. The periodic
+    /// probes take several seconds to detect a broken link.
     async fn unreached_now(&self) -> Vec<u64> {
         let members = self.metrics().membership_config;
         let others = members
@@ -84,7 +89,9 @@ impl Membership {
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// A node reports its rebuild until it votes again, which must not count against its promotion.
+    /// Builds the status on which `change` is assessed, with the `unreached` nodes marked as unreachable from this
+    /// leader. A learner being promoted has its rebuild fault removed, because a rebuilt node reports that fault until
+    /// it is a voter again.
     fn status_for(&self, change: Change, unreached: &[u64]) -> GetClusterStatusResponse {
         let mut status = self.describe(true, None);
         for node in &mut status.nodes {
@@ -100,8 +107,9 @@ impl Membership {
     }
 }
 
-/// Takes the proof from a leader that has completed no write since the check began. Its log counts purged entries as
-/// stored, and the followers alone may have committed those.
+/// Counts the leader as not having stored the test entry (`proof.index`) if the leader's disk has completed no sync
+/// since the check began. The leader's own index is unreliable then: the log counts purged entries as stored, and the
+/// followers alone may have committed those.
 fn discount_unsynced(leader: &mut GetClusterStatusResponse, proof: Proof) {
     if leader.log_sync_age_ms > Some(proof.age_ms) {
         for own in leader

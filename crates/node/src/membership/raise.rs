@@ -9,10 +9,11 @@ use ordo_storage::Member;
 use ordo_wire::status::Failure;
 
 impl Membership {
-    /// Calls `propose` with this node's highest level, if the cluster is below it and every member
-    /// confirms now that it supports it. Returns the cluster's level before. No member is added meanwhile.
+    /// Raises the cluster's feature level by calling `propose` with the latest level, provided that the cluster is
+    /// below that level and every member confirms its support now. Returns the previous level. No member can be added
+    /// meanwhile.
     ///
-    /// A member that is rolled back after its answer does not get the raise: see `raft/levels.rs`.
+    /// A member that is downgraded after confirming is not sent the entry that raises the level: see `raft/levels.rs`.
     pub(crate) async fn raise_level<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         propose: impl FnOnce(FeatureLevel) -> F,

@@ -1,11 +1,13 @@
-//! Replaces a node's data with a copy from the leader, one step in each call.
+//! The leader's side of a rebuild, which replaces a node's data with a copy from the leader. The client repeats its
+//! call until all steps are done:
 //!
-//! 1. The node stores a [`RebuildRecord`] with its role. Nothing else remembers the rebuild, so any leader can continue it.
-//! 2. It becomes a learner. Once that is committed, a majority of the other voters has every entry that it acknowledged,
-//!    and its vote no longer counts.
-//! 3. It drops its data and starts again with a new storage id.
-//! 4. It replaces its old self in the membership, catches up, and is promoted if it was a voter.
-//! 5. It removes the record when it has applied that.
+//! 1. The node stores a [`RebuildRecord`] with its role. This is the only record of the rebuild, so any leader can
+//!    continue.
+//! 2. The node is demoted to learner. Once that is committed, the node's vote no longer counts, and a majority of the
+//!    other voters has every entry that the node acknowledged.
+//! 3. The node deletes its data and restarts with a new storage id.
+//! 4. The node replaces its old entry in the membership, catches up, and is promoted if it was a voter.
+//! 5. The node removes the record after applying that membership.
 
 use super::{
     CAUGHT_UP_ENTRIES, CHANGE_WITHIN, Membership, matched, refused, replaced, slow, unknown,
@@ -27,7 +29,7 @@ use tonic::Code;
 type Metrics = RaftMetrics<TypeConfig>;
 
 impl Membership {
-    /// Takes the next step of a rebuild.
+    /// Performs the next step of rebuilding a node, and returns the stage that the rebuild has reached.
     pub async fn rebuild(
         &self,
         request: &RebuildNodeRequest,
@@ -86,7 +88,7 @@ impl Membership {
             }
         };
         if node_id == self.own_id() {
-            // The next leader does it: whoever called is sent there.
+            // A leader does not rebuild itself. It transfers leadership, and redirects the caller to the new leader.
             self.check_quorum(Change::Stop(node_id), &Answers::new())
                 .await?;
             drop(alone);
@@ -99,7 +101,8 @@ impl Membership {
         Ok(response(RebuildStep::Dropping))
     }
 
-    /// Finds the node's address. Between its removal and its addition the membership does not have it.
+    /// Finds the peer address of the node being rebuilt in the membership, the request or the configuration, in that
+    /// order. The membership lacks the node between its removal and its re-addition.
     async fn locate(
         &self,
         metrics: &Metrics,
@@ -128,7 +131,8 @@ impl Membership {
         })
     }
 
-    /// Steps 1 to 3.
+    /// Performs steps 1 to 3 of a rebuild: sends the node its record, demotes the node to learner, and then permits the
+    /// node to delete its data.
     async fn drop_data(
         &self,
         metrics: &Metrics,
@@ -144,7 +148,8 @@ impl Membership {
             let demoted = demoted.await.map_err(|_| slow())?;
             demoted.map_err(|error| self.change_failed(error))?;
         } else {
-            // An earlier call may have left a demotion that is not committed.
+            // An earlier call may have written the demotion without committing it. The data must not be deleted before
+            // that commit.
             self.agreed(metrics).await?;
         }
         tracing::warn!(node_id, "a node is told to drop its data to be rebuilt");
@@ -170,7 +175,8 @@ impl Membership {
         })
     }
 
-    /// Refuses unless the healthy voters other than `node_id` that agree with this leader are a majority of all voters.
+    /// Checks that the data of `node_id` can be deleted safely: the other healthy voters whose state agrees with this
+    /// leader's must be a majority of all voters.
     async fn check_other_copies(&self, metrics: &Metrics, node_id: u64) -> Result<(), Failure> {
         self.ask_members(metrics).await;
         self.peers
@@ -202,7 +208,7 @@ impl Membership {
         })
     }
 
-    /// Refreshes what is known about the other members' states.
+    /// Polls all other members for their latest state hashes, and compares those with this node's.
     async fn ask_members(&self, metrics: &Metrics) {
         let members = metrics.membership_config.nodes();
         let others = members.filter(|(node_id, _)| **node_id != self.own_id());
@@ -212,7 +218,8 @@ impl Membership {
         self.peers.divergence.compare(membership);
     }
 
-    /// Step 4.
+    /// Performs step 4 of a rebuild: adds the emptied node as a learner or, on a later call, promotes the node if it
+    /// was a voter and has caught up.
     async fn rejoin(
         &self,
         metrics: &Metrics,
@@ -227,7 +234,7 @@ impl Membership {
             };
             return self.add(node, true).await.map(drop);
         }
-        // It must have the entry that added it, however short the log is.
+        // However short the log is, the node must have the membership entry that added it.
         let added = metrics.membership_config.log_id().map_or(0, |id| id.index);
         let last = metrics.last_log_index.unwrap_or(0);
         let needed = added.max(last.saturating_sub(CAUGHT_UP_ENTRIES));
@@ -236,10 +243,11 @@ impl Membership {
             return Ok(());
         }
         self.peers.divergence.check(node.node_id).map_err(refused)?;
-        // Under load it may have fallen behind again by now.
+        // Under load the node may have fallen behind again, so a failed promotion is returned as retryable.
         let promoted = self.promote(node.node_id).await;
         match promoted {
-            // With a large state, this takes longer than a caller repeats a call that fails.
+            // Hashing a large state takes longer than a client keeps retrying a failed call, so report progress instead
+            // of an error.
             Err(failure) if failure.text.starts_with(STATE_NOT_COMPARED) => Ok(()),
             result => result.map_err(|failure| failure.retry_after(super::REACH_AGAIN)),
         }

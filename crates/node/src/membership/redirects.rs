@@ -1,7 +1,7 @@
-//! Decides whether this node may send clients to the addresses in its membership.
+//! Decides whether this node may redirect clients to the addresses in its membership.
 //!
-//! The membership of a clone has the addresses of the original cluster. A client that the clone sent there would give
-//! its test messages to production.
+//! The membership of a cloned cluster still has the original cluster's addresses. A test client that the clone
+//! redirected there would send its messages to production.
 
 use super::{ANSWER_WITHIN, Membership};
 use crate::raft::{identify, membership};
@@ -11,8 +11,9 @@ use std::sync::{MutexGuard, PoisonError};
 use tokio::time::timeout;
 
 impl Membership {
-    /// The refusal of a node that does not lead, with the client address of the `leader` if that can be trusted. A node
-    /// that no leader has reached since its start knows only the one that its disk names.
+    /// Returns the not-leader error, with `leader` (a client address) as the redirect target if the address can be
+    /// trusted. The address is omitted if this node may be a clone, or if no leader has contacted this node since its
+    /// start, so that the leader on disk may be stale.
     pub(crate) fn redirect(&self, leader: Option<String>) -> Failure {
         if self.is_at_new_address() {
             let text = format!(
@@ -29,13 +30,14 @@ impl Membership {
         Failure::not_leader(if is_current { leader } else { None })
     }
 
-    /// The same for the member with this id.
+    /// Like `redirect`, but takes the leader's node id and looks up the client address in the membership.
     pub(crate) fn redirect_to(&self, leader: Option<u64>) -> Failure {
         let member = leader.and_then(|leader| self.member(leader));
         self.redirect(member.map(|member| member.public))
     }
 
-    /// Returns true if this node is configured with other addresses than its membership has, and is not found there.
+    /// Returns true if this node seems to have been moved or cloned: both its configured addresses differ from those in
+    /// the membership, and this process has not answered at the membership's peer address.
     pub(crate) fn is_at_new_address(&self) -> bool {
         let config = &self.config;
         let peer = config.peer_address();
@@ -44,8 +46,9 @@ impl Membership {
         })
     }
 
-    /// Looks who answers at this node's address in the membership, until that is this node. The address may be just
-    /// another name for the configured one, or a successor may have taken it over.
+    /// Calls this node's own peer address from the membership, and records success if this very process answers. Does
+    /// nothing once that has succeeded. The address may be an alias of the configured one, or may now belong to a node
+    /// of a cluster that superseded this one.
     pub(crate) async fn look_for_itself(&self) {
         let Some(Member { peer, .. }) = self.unconfirmed() else {
             return;
@@ -60,7 +63,8 @@ impl Membership {
         }
     }
 
-    /// This node's entry in the membership, unless it has found itself there.
+    /// Returns this node's entry in the membership, unless this process is already known to answer at that entry's peer
+    /// address.
     fn unconfirmed(&self) -> Option<Member> {
         let member = self.member(self.own_id())?;
         (self.found_at().as_ref() != Some(&member.peer)).then_some(member)

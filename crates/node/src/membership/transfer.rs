@@ -10,14 +10,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Interval at which a leader that hands over looks at what the other nodes report.
+/// Interval at which a leader that is transferring leadership checks whether its peers report a new leader.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Membership {
-    /// The nodes beside this leader that answer now. Waits until they are `enough`, at most for [`ANSWER_WITHIN`].
+    /// Sends a heartbeat, and returns the ids of the nodes that respond. Waits until `enough` accepts the set, or for
+    /// at most [`ANSWER_WITHIN`].
     pub(super) async fn answering(&self, enough: impl Fn(&BTreeSet<u64>) -> bool) -> BTreeSet<u64> {
         let asked = Instant::now();
-        // If consensus has stopped, no node answers, either.
+        // This fails only if Raft has stopped, and then the result is correctly empty.
         let _ = self.raft.trigger().heartbeat().await;
         let mut metrics = self.raft.metrics();
         let mut alive = BTreeSet::new();
@@ -38,13 +39,14 @@ impl Membership {
                 }
             }
         };
-        // Whatever is known by then is the answer.
+        // On a timeout, return the nodes that have responded so far.
         let _ = timeout(ANSWER_WITHIN, wait).await;
         alive
     }
 
-    /// Hands leadership to the most up-to-date of `voters` that answers and, as far as is known, has capacity. `None`
-    /// if none of them answers. Voters that have diverged, or whose disks hang, are left out.
+    /// Transfers leadership to the best of `voters` that responds to a heartbeat, and returns the new leader's id, or
+    /// `None` if no candidate responds. Voters that have diverged or whose disks are stalled are excluded. The rest are
+    /// ranked by free memory and disk, health, willingness to lead, and finally log position.
     pub(super) async fn hand_to(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
@@ -55,7 +57,8 @@ impl Membership {
         voters.retain(|voter| self.peers.divergence.diverged_index(*voter).is_none());
         voters.retain(|voter| self.is_storing(*voter));
         let liveness = &self.peers.liveness;
-        // A tie-breaker may well be the first to answer.
+        // A voter with `raft.avoid_leadership`, such as a tie-breaker at a third site, may respond first. Keep waiting
+        // for a better candidate then.
         let is_enough = |alive: &BTreeSet<u64>| {
             voters.is_subset(alive)
                 || voters
@@ -81,7 +84,8 @@ impl Membership {
         let taken_over = async {
             loop {
                 let leader = changes.borrow_watched().current_leader;
-                // If this node's disk hangs, it cannot save the new vote, and only the others know the leader.
+                // If this node's disk hangs, this node cannot save the new vote, and learns of the new leader only from
+                // its probes of the peers.
                 let leader = leader.filter(|leader| *leader != own);
                 match leader.or_else(|| liveness.later_leader(metrics.vote)) {
                     Some(leader) if leader != own => return Some(leader),
@@ -101,19 +105,19 @@ impl Membership {
         }
     }
 
-    /// Returns false if a node has reported that its disk hangs or is very slow.
+    /// Returns false if the node has reported that its disk hangs or is very slow.
     pub(super) fn is_storing(&self, node_id: u64) -> bool {
         let report = self.peers.liveness.report_of(node_id);
         report.as_ref().is_none_or(is_storing)
     }
 
-    /// Returns false if a node has reported something for which it may soon give way.
+    /// Returns false if the node has reported that it cannot lead, has a fault, or has recently stepped down.
     pub(super) fn is_fit_to_lead(&self, node_id: u64) -> bool {
         let report = self.peers.liveness.report_of(node_id);
         report.is_none_or(|report| report.can_lead && is_flawless(&report))
     }
 
-    /// Returns true if a quorum confirms now that this node leads.
+    /// Returns true if a quorum confirms right now that this node is the leader.
     pub(super) async fn is_confirmed(&self) -> bool {
         let confirmed = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         matches!(timeout(ANSWER_WITHIN, confirmed).await, Ok(Ok(_)))

@@ -1,4 +1,4 @@
-//! Asks another node about its memory and disk, its history, and the feature levels that it supports.
+//! Polls another node for its free memory and disk, state hashes, log history and supported feature level.
 
 use super::calls::{Peers, Purpose};
 use super::deadlines::within;
@@ -10,7 +10,8 @@ use proto::peer_service_client::PeerServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// The member's own account; without memory and disk from a version that does not give any.
+/// Polls a member with a timeout, records the history, feature level and state hashes in the response, and returns the
+/// response. The response has no memory and disk figures if the member's version does not report them.
 pub(crate) async fn ask_resources(
     peers: &Peers,
     node_id: u64,
@@ -18,7 +19,8 @@ pub(crate) async fn ask_resources(
 ) -> Result<proto::GetRoomResponse, Status> {
     let to = NodeName::of_member(node_id, member);
     let mut client = peers.client(node_id, &member.peer, Purpose::Poll)?;
-    // All nodes are asked in one round, so a deadline that grows when it is missed would let a dead node delay the others.
+    // This timeout does not grow after a miss, as other deadlines do. All nodes are polled in one round, so a dead node
+    // would delay the polls of the others.
     let delay = peers
         .liveness
         .round_trip(node_id)
@@ -30,7 +32,7 @@ pub(crate) async fn ask_resources(
     .await
 }
 
-/// The same over a given connection, and without a time limit.
+/// Like `ask_resources`, but uses the given client and has no timeout.
 pub(super) async fn ask_over(
     client: &mut PeerServiceClient<Channel>,
     peers: &Peers,
@@ -44,7 +46,8 @@ pub(super) async fn ask_over(
     Ok(answer)
 }
 
-/// Makes the call, and takes only the history from the answer.
+/// Makes the poll call, and records only the log history and the marks of superseded clusters from the response.
+/// Suitable for nodes that are not members.
 pub(super) async fn exchange(
     client: &mut PeerServiceClient<Channel>,
     peers: &Peers,

@@ -1,11 +1,12 @@
-//! Sends entries in batches to the followers that the quorum does not need. An append, a sync and an applied batch each
-//! cost a follower about the same, however many entries they have.
+//! Batches log entries for the followers that the quorum does not need. This saves work, because an append, a sync and
+//! an apply each cost a follower about the same however many entries they cover.
 //!
-//! A voter is *batched* once entries keep being committed before it has acknowledged them. That never happens to one that
-//! is needed because another is away or the leader's own disk is slow. It is served at once again as soon as an entry that
-//! is held for it is not committed in time; the slow follower, if there is one, then takes its place.
+//! A voter becomes *batched* when entries are repeatedly committed before its acknowledgment arrives. That never
+//! happens to a voter that the quorum needs because another node is down or the leader's own disk is slow. Batching
+//! ends as soon as an entry that is being held back is not committed in time; the slow follower, if there is one, is
+//! then batched instead.
 //!
-//! Only the time of sending changes, so no guarantee depends on this. Heartbeats have a connection of their own.
+//! Only the timing of appends changes, so no guarantee depends on this module. Heartbeats use a separate connection.
 
 use super::PAYLOAD_ENTRIES_MAX;
 use futures_util::stream::{self, Fuse, Stream, StreamExt};
@@ -18,35 +19,39 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// Time for which a follower's request waits for another one that could bring its commit index.
+/// Time for which a request to a follower is held back, in case a later request arrives that can carry the new commit
+/// index too.
 pub(super) const COMMIT_WAIT: Duration = Duration::from_millis(10);
-/// Time that the other nodes have to commit an entry that is held.
+/// Time within which the other nodes must commit an entry that is held back from a batched follower. Otherwise batching
+/// ends for that follower.
 const PATIENCE: Duration = Duration::from_millis(3);
-/// Acknowledgements in a row that were not needed, after which a follower is batched.
+/// Number of consecutive acknowledgments that the quorum did not need, after which a follower is batched.
 const UNNEEDED_MIN: u32 = 3;
-/// Entries that a follower may be behind the commit index without counting as catching up.
+/// Maximum number of entries by which a follower may trail the commit index and still be batched. A follower further
+/// behind is catching up.
 const LAG_MAX: u64 = 64;
-/// Batches after which the followers compete again: the batched one may have become the faster.
+/// Number of batches after which a follower returns to immediate sending, in case that follower has become faster than
+/// the others.
 const BATCHES_MAX: u32 = 100;
-/// Bytes of entries at which a batch is sent, since a larger one saves nothing.
+/// Size in bytes at which a batch is sent immediately, since a larger batch saves nothing.
 const BATCH_BYTES: usize = 256 << 10;
-/// Time for which nobody is batched after a transfer of leadership has begun.
+/// Time for which batching is suspended after a leadership transfer begins.
 const TRANSFER: Duration = Duration::from_secs(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// What the streams to all followers share.
+/// Batching state shared by the append streams to all followers.
 #[derive(Clone)]
 pub(crate) struct Batching {
-    /// Longest time for which an entry is held; zero if none is.
+    /// Maximum time for which an entry is held back from a batched follower. Zero disables batching.
     pub(super) delay: Duration,
-    /// Any change ends the batches that are being gathered.
+    /// Which followers may be batched. Any change flushes the batches that are being collected.
     eligible: watch::Sender<Eligible>,
-    /// Number of followers that are batched.
+    /// Number of followers that are currently batched.
     batched: Arc<AtomicUsize>,
 }
 
-/// Who may be batched.
+/// The voters that may be batched, and the earliest time at which batching may resume after a leadership transfer.
 #[derive(Default)]
 struct Eligible {
     voters: BTreeSet<u64>,
@@ -62,20 +67,21 @@ impl Batching {
         }
     }
 
-    /// Sets the voters, the leader included; none while the membership changes.
+    /// Sets the current voters, including the leader. Pass an empty set during a membership change, which disables
+    /// batching.
     pub(crate) fn set_voters(&self, voters: BTreeSet<u64>) {
         self.eligible
             .send_modify(|eligible| eligible.voters = voters);
     }
 
-    /// Serves all followers at once for the time of a transfer of leadership.
+    /// Suspends batching for all followers for the duration of a leadership transfer.
     pub(super) fn suspend(&self) {
         let not_before = Some(Instant::now() + TRANSFER);
         self.eligible
             .send_modify(|eligible| eligible.not_before = not_before);
     }
 
-    /// Begins a stream of appends to a node.
+    /// Creates the batching state for a new append stream to `node_id`.
     pub(super) fn follower(&self, node_id: u64) -> Arc<Follower> {
         Arc::new(Follower {
             batching: self.clone(),
@@ -84,7 +90,8 @@ impl Batching {
         })
     }
 
-    /// Counts a node as batched, if it may be and the others are still a quorum.
+    /// Tries to count `node_id` as batched. Returns false if the node is not eligible, or if the voters that remain
+    /// unbatched would not be a quorum.
     fn admit(&self, node_id: u64) -> bool {
         let eligible = self.eligible.borrow();
         let spare = eligible.voters.len().saturating_sub(1) / 2;
@@ -98,7 +105,8 @@ impl Batching {
     }
 }
 
-/// One stream of appends, as its requests and its answers both see it.
+/// Batching state of the append stream to one follower, shared by the code that sends requests and the code that reads
+/// responses.
 pub(super) struct Follower {
     batching: Batching,
     node_id: u64,
@@ -107,17 +115,18 @@ pub(super) struct Follower {
 
 #[derive(Default)]
 struct Progress {
-    /// The leader's commit index.
+    /// The leader's commit index, as of the latest request.
     committed: u64,
     acknowledged: u64,
-    /// Acknowledgements in a row that the quorum did not need.
+    /// Number of consecutive acknowledgments that arrived after their entries were already committed.
     unneeded: u32,
-    /// Batches that it may still get; `None` if it is not batched.
+    /// Number of batches until this follower returns to immediate sending; `None` if the follower is not batched.
     batches_left: Option<u32>,
 }
 
 impl Follower {
-    /// Notes that the follower has the log through `index`.
+    /// Records that the follower has acknowledged the log through `index`, and starts batching if the quorum has not
+    /// needed the follower's last few acknowledgments.
     pub(super) fn acknowledged(&self, index: u64) {
         let mut progress = self.progress();
         if index <= progress.acknowledged {
@@ -137,8 +146,8 @@ impl Follower {
         }
     }
 
-    /// The requests of `input`, joined while this follower is batched. openraft takes an answer to a later request for
-    /// those before it.
+    /// Returns the requests of `input`, with consecutive ones merged while this follower is batched. Merging is safe
+    /// because openraft treats the response to a later request as covering all earlier ones.
     pub(super) fn batches(
         self: Arc<Self>,
         input: impl Stream<Item = Request> + Unpin,
@@ -155,7 +164,7 @@ impl Follower {
         })
     }
 
-    /// Notes the commit index of a request. Returns true if the follower is batched.
+    /// Records the commit index that `request` carries. Returns true if the follower is batched.
     fn note(&self, request: &Request) -> bool {
         let mut progress = self.progress();
         progress.committed = request.leader_commit.map_or(0, |id| id.index);
@@ -195,7 +204,7 @@ struct Batches<S> {
     input: Fuse<S>,
     eligible: watch::Receiver<Eligible>,
     follower: Arc<Follower>,
-    /// The last index of each request that is held and not committed, and when it should be.
+    /// For each held-back request that is not committed yet: its last log index, and the deadline for the commit.
     uncommitted: VecDeque<(u64, Instant)>,
 }
 
@@ -233,7 +242,7 @@ impl<S: Stream<Item = Request> + Unpin> Batches<S> {
             now = Instant::now();
             self.follower.note(&next);
             bytes += self.hold(&next, now);
-            // Each request of a stream continues the one before.
+            // The requests of one stream are contiguous in the log, so their entries can be concatenated.
             batch.entries.extend(next.entries);
             batch.leader_commit = next.leader_commit;
         }
@@ -241,7 +250,8 @@ impl<S: Stream<Item = Request> + Unpin> Batches<S> {
         Some(batch)
     }
 
-    /// Keeps track of what is not committed. Returns the bytes of the request's entries.
+    /// Starts the commit deadline for a held-back request, and drops the deadlines of requests that are now committed.
+    /// Returns the size of the request's entries in bytes.
     fn hold(&mut self, request: &Request, now: Instant) -> usize {
         if let Some(last) = request.entries.last() {
             let index = last.log_id.index;

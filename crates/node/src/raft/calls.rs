@@ -1,4 +1,4 @@
-//! Channels to the other nodes: one for each purpose, kept over changes of term.
+//! gRPC channels to the other nodes. Each node has one channel per purpose, which outlives changes of term.
 
 use super::batching::Batching;
 use super::candidacy::Candidacy;
@@ -38,33 +38,34 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
-/// HTTP/2 windows between nodes, in bytes.
+/// Size of the HTTP/2 stream and connection windows between nodes, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-/// Base of the deadline for a connection, with its DNS lookup and TLS handshake.
+/// Initial value of the adaptive timeout for connecting to a node, including the DNS lookup and TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Calls of one purpose have a connection of their own, so that a snapshot, a full append window or a large packet that
-/// is lost can't hold up a heartbeat.
+/// The kind of traffic on a channel to a peer. Each kind has its own connection, so that a snapshot, a full append
+/// window or a lost large packet cannot delay a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     Log,
-    /// Also votes, transfers of leadership and small probes.
+    /// Heartbeats and other small calls, such as votes, leadership transfers and small probes.
     Heartbeat,
     Snapshot,
     Poll,
     LargeProbe,
 }
 
-/// A node, its address and the purpose. Another node may get that address: see [`channel`].
+/// Key of a cached channel: node id, address and purpose. The node id is included because an address may pass to
+/// another node: see [`channel`].
 type ChannelKey = (u64, String, Purpose);
 
-/// Channels to the other nodes.
+/// The channels to the other nodes, and the shared state that this node keeps about those nodes.
 #[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) dialer: Arc<PeerDialer>,
     pub(crate) identity: Arc<Identity>,
-    /// Log positions that the other nodes have shown.
+    /// The highest vote and log index that each peer is known to have stored, used to detect a peer that lost data.
     pub(crate) fences: Fences,
     pub(crate) histories: Arc<Histories>,
     pub(crate) candidacy: Arc<Candidacy>,
@@ -77,13 +78,15 @@ pub(crate) struct Peers {
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) marks: Arc<Marks>,
     pub(crate) cut: LogCut,
-    /// The connections that this node's port for clients has accepted: see `membership/public_address.rs`.
+    /// Number of connections that this node's public port has accepted. The leader uses the count to verify the public
+    /// address: see `membership/public_address.rs`.
     pub(crate) public_connections: Arc<AtomicU64>,
     pub(super) deadlines: Arc<Deadlines>,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
-    /// Current addresses of the nodes, from the membership.
+    /// Peer addresses from the current membership, by node id and storage id.
     places: Arc<Mutex<BTreeMap<(u64, Uuid), String>>>,
-    /// Their addresses in this node's configuration. Without a leader the membership can't say that a node has moved.
+    /// Peer addresses from this node's `[[peers]]` configuration, by node id. They are a fallback for a node that has
+    /// moved, because the membership cannot be updated without a leader.
     pub(super) configured: Arc<BTreeMap<u64, String>>,
 }
 
@@ -121,7 +124,8 @@ impl Peers {
         }
     }
 
-    /// Updates the addresses of the nodes: openraft keeps a connection as it was made when a member moves.
+    /// Updates the peer addresses from the membership. Connections look their address up here, because openraft keeps
+    /// using the old address when a member moves.
     pub(crate) fn set_places<'a>(&self, members: impl Iterator<Item = (&'a u64, &'a Member)>) {
         let places = members.map(|(node_id, member)| {
             let name = (*node_id, member.storage_id);
@@ -130,14 +134,14 @@ impl Peers {
         *self.places() = places.collect();
     }
 
-    /// A node's current address according to the membership, or else `address`.
+    /// Returns the node's peer address in the current membership, or `address` if the node is not a member.
     pub(crate) fn place_of(&self, node: NodeName, address: &str) -> String {
         let places = self.places();
         let place = places.get(&(node.node_id, node.storage_id));
         place.map_or_else(|| address.to_owned(), String::clone)
     }
 
-    /// Returns true if the membership names this node with this very storage.
+    /// Returns true if the membership lists this node with its current storage id.
     pub(crate) fn is_member(&self) -> bool {
         let own = (self.identity.node_id(), self.identity.storage_id());
         self.places().contains_key(&own)
@@ -149,8 +153,8 @@ impl Peers {
             .expect("no code panics while it holds this lock")
     }
 
-    /// A client for a node, at `address` or, if it is not there, where this node's configuration has it. Connects on
-    /// first use, and again whenever the connection was lost.
+    /// Returns a client for a node, which connects to `address` or, if the node is not found there, to the node's
+    /// address in `[[peers]]`. The client connects on first use, and reconnects whenever the connection is lost.
     pub(crate) fn client(
         &self,
         node_id: u64,
@@ -175,7 +179,8 @@ impl Peers {
         Ok(over(channel))
     }
 
-    /// Connects afresh if a node refuses a call: its name may have stood for an address that another node has by now.
+    /// Drops the cached channels to `node_id` that use a host name, if `status` shows that the callee refused the call.
+    /// The name may have resolved to an IP address that now belongs to another node.
     pub(super) fn reconnect_if_refused(&self, node_id: u64, status: &Status) {
         if status.code() == Code::FailedPrecondition {
             let mut channels = self
@@ -188,12 +193,12 @@ impl Peers {
         }
     }
 
-    /// Identifies the node at `address`. With TLS it must have the certificate of `node_id`.
+    /// Asks the node at `address` for its identity. With TLS, that node must present the certificate of `node_id`.
     pub(crate) async fn identify(&self, node_id: u64, address: &str) -> Result<Identified, Status> {
         identify(&self.dialer, node_id, address).await
     }
 
-    /// Storage id of the node that serves clients at `address`, in plaintext and without credentials.
+    /// Returns the storage id of the node that serves clients at `address`. The call uses plaintext and no credentials.
     pub(crate) async fn storage_at(&self, address: &str) -> Result<Uuid, Status> {
         let plain = Arc::clone(&self.dialer.plain);
         let first_address = address.to_owned();
@@ -204,7 +209,7 @@ impl Peers {
         Ok(convert::uuid(&response.storage_id)?)
     }
 
-    /// Checks that something accepts connections at `address`. Nothing is sent.
+    /// Checks that something accepts TCP connections at `address`, without sending any data.
     pub(crate) async fn probe(&self, address: &str) -> Result<(), Status> {
         let dialed = self.dialer.plain.dial(address);
         let dialed = async {
@@ -215,7 +220,7 @@ impl Peers {
         within(CONNECT_TIMEOUT, dialed).await.map(drop)
     }
 
-    /// Tells the node at `address` which cluster it belongs to.
+    /// Tells the node `name` at `address` to durably record that it belongs to `cluster_id`.
     pub(crate) async fn adopt(
         &self,
         address: &str,
@@ -238,8 +243,9 @@ fn over(channel: Channel) -> PeerServiceClient<Channel> {
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
 }
 
-/// Connects to whoever is at `address`; or, if a node may also be `elsewhere`, to that one only: another one would refuse
-/// its calls, on a connection that stays.
+/// Creates a lazily connected channel to `address`. If `elsewhere` gives a second possible address, each connection
+/// first finds out at which of the two `node_id` answers. Otherwise the channel could stay connected to another node
+/// that refuses every call.
 fn channel(
     dialer: &Arc<PeerDialer>,
     node_id: u64,
@@ -258,13 +264,15 @@ fn channel(
                 Some(second) => find(&dialer, node_id, [first, second], limit * 2 / 5).await?,
                 None => first,
             };
-            // A handshake fails first, so that it is reported as the cause.
+            // The handshake's timeout is shorter than the overall limit, so that a stalled handshake is reported as the
+            // cause.
             dialer.dial(node_id, &place, limit * 9 / 10).await
         })
     })
 }
 
-/// A channel that calls `connect` with its time limit on first use, and whenever the connection was lost.
+/// Creates a channel that calls `connect` on first use and whenever the connection is lost. `connect` receives the
+/// current connect timeout.
 fn lazy(
     address: &str,
     connect: impl Fn(Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> + Send + 'static,
@@ -292,7 +300,7 @@ fn lazy(
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
-/// The first of these addresses at which the node is.
+/// Returns the first of two addresses at which `node_id` answers. `each_within` is the timeout per address.
 async fn find(
     dialer: &Arc<PeerDialer>,
     node_id: u64,
@@ -308,13 +316,13 @@ async fn find(
     Err(io::ErrorKind::HostUnreachable.into())
 }
 
-/// Identifies the node at `address`, as [`Peers::identify`] does, for a caller that is not a running node.
+/// Asks the node at `address` for its identity, as [`Peers::identify`] does, but through the given dialer.
 pub(crate) async fn identify(
     dialer: &Arc<PeerDialer>,
     node_id: u64,
     address: &str,
 ) -> Result<Identified, Status> {
-    // Uses a connection of its own: that node may be no member, now or ever.
+    // The channel is not cached, because the node at this address may never become a member.
     let mut client = over(channel(dialer, node_id, address, None)?);
     let call = client.identify(Request::new(proto::IdentifyRequest {}));
     let response = within(CALL_TIMEOUT, call).await?.into_inner();
@@ -339,38 +347,39 @@ pub(crate) async fn identify(
     })
 }
 
-/// Entries that are not sent any more, so that the log can be cut there: a follower that lacks one gets a snapshot.
+/// A log index below which this leader no longer replicates entries, so that slow followers cannot keep the log from
+/// being purged. A follower that needs such an entry gets a snapshot instead.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogCut(Arc<AtomicU64>);
 
 impl LogCut {
-    /// Has no entry through `index` sent any more.
+    /// Stops the replication of all entries up to and including `index`.
     pub(crate) fn through(&self, index: u64) {
         self.0.fetch_max(index + 1, Ordering::AcqRel);
     }
 
-    /// Returns true if a request has such an entry.
+    /// Returns true if `request` contains an entry that must no longer be replicated.
     pub(crate) fn has(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let first = request.entries.first();
         first.is_some_and(|first| first.log_id.index < self.0.load(Ordering::Acquire))
     }
 }
 
-/// Identity of a node that answered.
+/// A node's response to the `Identify` call.
 #[derive(Clone, Debug)]
 pub(crate) struct Identified {
     pub(crate) name: NodeName,
     pub(crate) cluster_id: Option<Uuid>,
     pub(crate) initialized: bool,
-    /// Present while it is being rebuilt.
+    /// The node's rebuild record, present while the node is being rebuilt.
     pub(crate) rebuild: Option<RebuildRecord>,
     pub(crate) public: String,
     pub(crate) public_connections: Option<u64>,
-    /// The highest feature level that it supports. The first release is taken for level 2: it can't be distinguished
-    /// here.
+    /// The highest feature level that the node supports. Ordo's first release, which supports only level 1, appears as
+    /// level 2, because this call cannot tell the two apart.
     pub(crate) level_max: u32,
     pub(crate) process_id: u64,
-    /// The marks of the clusters that its own has superseded.
+    /// The marks of the clusters that the node's cluster has superseded.
     pub(crate) predecessors: Vec<proto::ClusterMark>,
 }
 

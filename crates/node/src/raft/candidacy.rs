@@ -1,20 +1,21 @@
-//! Lets a node stand for election only as the member that it is.
+//! Keeps a node from standing for election under a membership that refers to an earlier node with the same id.
 //!
-//! openraft knows members by their node ids alone. Suppose that node 1 was the only voter at index 10, lost its disk, and
-//! was added again at index 50. While the new node 1 catches up, it passes the membership of index 10, under which it
-//! would elect itself without asking anybody. Elections are therefore off at the start, and are turned off before
-//! consensus sees a membership that has another storage id under this node's id. A later one that names this storage id
-//! turns them on.
+//! openraft identifies members by node id alone. Suppose that node 1 was the only voter at index 10, lost its disk, and
+//! was added again at index 50. While catching up, the new node 1 passes through the membership of index 10, under
+//! which it would elect itself without asking any other node. Elections are therefore disabled at startup, and again
+//! before openraft sees a membership that lists this node's id with another storage id. A later membership with this
+//! node's own storage id enables them.
 
 use super::handle::Raft;
 use super::handshake::NodeName;
 use ordo_storage::{Membership, StoredMembership};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The switch for this node's elections.
+/// Enables and disables this node's candidacy in elections, according to the membership.
 pub(crate) struct Candidacy {
     own: NodeName,
-    /// The last index whose membership is known to be outdated, or to have another storage id under this node's id.
+    /// Memberships at or below this log index do not allow this node to stand for election, because they are outdated
+    /// or list this node's id with another storage id.
     foreign_index: Mutex<Option<u64>>,
 }
 
@@ -26,15 +27,15 @@ impl Candidacy {
         }
     }
 
-    /// Keeps this node from standing for election until it has the membership at `index` or a later one. It is called
-    /// before consensus starts, if a peer has committed a newer membership than this node has. Without that membership,
-    /// this node could win only with the votes of nodes that were removed or reverted to old data.
+    /// Keeps this node from standing for election until it has the membership at `index` or a later one. Called before
+    /// Raft starts, if a peer has committed a newer membership than this node has. Without that membership, this node
+    /// could win only with the votes of nodes that were removed or reverted to old data.
     pub(crate) fn awaits(&self, index: u64) {
         *self.lock() = index.checked_sub(1);
     }
 
-    /// Turns elections off if `membership` lists this node's id with another storage id. It must be called before
-    /// consensus receives that membership from the leader.
+    /// Disables elections if `membership` lists this node's id with another storage id. Must be called before openraft
+    /// receives that membership from the leader.
     pub(super) fn receives(&self, raft: &Raft, index: u64, membership: &Membership) {
         if membership.get_node(&self.own.node_id).is_some() && !self.own.is_in(membership) {
             let mut foreign_index = self.lock();
@@ -70,7 +71,8 @@ impl Candidacy {
     }
 }
 
-/// Returns true if this node may stand. openraft checks that only for the elections that its timer begins.
+/// Returns true if this node may stand for election. Code that triggers an election must check this, because openraft
+/// does so only for elections started by its own timer.
 pub(super) fn may_stand(raft: &Raft) -> bool {
     raft.runtime_config().is_elect_enabled()
 }

@@ -1,9 +1,9 @@
-//! Tracks up to which moment a quorum has confirmed that this node leads.
+//! Tracks the latest moment at which a quorum has confirmed this node as the leader.
 //!
-//! A quorum lease does not show that. A follower votes at once for a transfer of leadership, and in version 0.4.0 also
-//! after a restart, and each node has its own `election_ms_max`. So the network records here when each acknowledged
-//! request was sent, and no time-out is involved: if a quorum acknowledges requests that were sent after some moment, no
-//! other leader was elected before it.
+//! The leader lease cannot prove leadership: a follower ignores the lease during a leadership transfer, and in version
+//! 0.4.0 also after a restart, and each node has its own `election_ms_max`. The network layer therefore records here
+//! when each acknowledged request was sent. If a quorum acknowledges requests that were sent after some moment, no
+//! other leader was elected before that moment. This argument involves no timeout.
 
 use super::handle::Raft;
 use super::handshake::NodeName;
@@ -14,22 +14,23 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Time to wait for a request that goes out anyway, before a heartbeat is sent for the purpose.
+/// Time to wait for regular traffic to confirm the leadership, before an extra heartbeat is sent.
 const ASK_AFTER: Duration = Duration::from_millis(10);
-/// Pause between further heartbeats for the same purpose.
+/// Interval between extra heartbeats while the leadership remains unconfirmed.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// The other nodes' acknowledgements of this one as their leader.
+/// Records when each peer last acknowledged this node as the leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Confirmations {
-    /// For each node the latest request that it acknowledged: as which leader this node sent it, and when.
+    /// For each peer, the latest request that the peer acknowledged: the leader id (term and node) under which this
+    /// node sent the request, and the time of sending.
     latest: watch::Sender<BTreeMap<NodeName, (LeaderId, Instant)>>,
-    /// When a heartbeat was last sent for the purpose. One serves all who wait.
+    /// When the last extra heartbeat was triggered to confirm the leadership. All waiters share one heartbeat.
     asked: watch::Sender<Option<Instant>>,
 }
 
 impl Confirmations {
-    /// Records that a node acknowledged a request that `leader` sent at `sent`.
+    /// Records that `node` acknowledged a request that this node sent at the time `sent`, under the leader id `leader`.
     pub(super) fn record(&self, node: NodeName, leader: LeaderId, sent: Instant) {
         self.latest.send_modify(|latest| {
             let latest = latest.entry(node).or_insert((leader, sent));
@@ -37,13 +38,15 @@ impl Confirmations {
         });
     }
 
-    /// When the latest request of `leader` that a node has acknowledged was sent.
+    /// Returns the send time of the latest request that `node` acknowledged, or `None` if that request was not sent as
+    /// `leader`.
     pub(crate) fn latest_of(&self, node: NodeName, leader: LeaderId) -> Option<Instant> {
         let (sender, sent) = *self.latest.borrow().get(&node)?;
         (sender == leader).then_some(sent)
     }
 
-    /// Returns true if this node leads, and no other leader can have been elected before `at`.
+    /// Returns true if this node is the leader and a quorum has acknowledged requests sent at or after `at`. No newer
+    /// leader can then have been elected before `at`.
     pub(crate) fn reach(&self, raft: &Raft, at: Instant) -> bool {
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -51,7 +54,8 @@ impl Confirmations {
         metrics.state.is_leader() && self.form_quorums(metrics.vote.leader_id, members, at)
     }
 
-    /// Waits until [`Self::reach`] is true. That is never on a node that no longer leads. Cancel safe.
+    /// Waits until a quorum has confirmed this node as the leader at or after `at`, sending extra heartbeats if needed.
+    /// Never completes on a node that has lost leadership. Cancel safe.
     pub(crate) async fn wait(&self, raft: &Raft, at: Instant) {
         let mut changes = self.latest.subscribe();
         while !self.reach(raft, at) {
@@ -59,11 +63,11 @@ impl Confirmations {
             let since = asked.filter(|asked| *asked > at);
             let ask_at = since.map_or(at + ASK_AFTER, |asked| asked + ASK_EVERY);
             if Instant::now() < ask_at {
-                // Either way there is something new to look at.
+                // Both a new acknowledgment and the timeout lead to another check.
                 let _ = timeout_at(ask_at, changes.changed()).await;
                 continue;
             }
-            // Fails only if consensus has stopped.
+            // Fails only if Raft has stopped.
             let _ = raft.trigger().heartbeat().await;
             self.asked.send_replace(Some(Instant::now()));
         }

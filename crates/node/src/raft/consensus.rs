@@ -1,4 +1,4 @@
-//! openraft, as the proposer sees it.
+//! Adapts openraft to the `Replicate` trait, through which the proposer submits log entries.
 
 use super::handle::Raft;
 use crate::proposer::{LeaderId, QuorumAge, Replicate, SubmitError, Submitted};
@@ -16,7 +16,7 @@ use ordo_core::Reply;
 use ordo_storage::{EntryData, TypeConfig};
 use std::time::Duration;
 
-/// openraft, as the proposer sees it.
+/// The proposer's handle to openraft, which submits log entries and tracks leadership.
 pub struct RaftConsensus {
     raft: Raft,
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
@@ -50,14 +50,14 @@ impl Replicate for RaftConsensus {
         if request.await.is_err() {
             return std::future::ready(Err(SubmitError::Stopped)).boxed();
         }
-        // Without an answer, consensus has stopped with the entry under way.
+        // A dropped responder means that Raft stopped with the entry in flight, so the outcome is unknown.
         async move { applied.await.map_or(Err(SubmitError::Unknown), replies_of) }.boxed()
     }
 
     fn leading(&self) -> Option<LeaderId> {
         let server = self.server.borrow_watched();
         let leader = *server.vote.leader_id();
-        // The vote alone is not enough: a leader that starts again still has it, and does not lead.
+        // The vote alone is not enough: a restarted leader still has its committed vote, but no longer leads.
         (server.state == ServerState::Leader && server.vote.is_committed()).then_some(leader)
     }
 
@@ -67,7 +67,8 @@ impl Replicate for RaftConsensus {
             changed = self.server.changed() => changed.is_ok(),
             changed = self.data.changed(), if quorum => changed.is_ok(),
         };
-        // The senders go with consensus; the node is about to stop then.
+        // The watch channels close only when Raft stops. The node is then shutting down, so never report another
+        // change.
         if !changed {
             std::future::pending::<()>().await;
         }
@@ -76,7 +77,7 @@ impl Replicate for RaftConsensus {
     fn quorum_lease(&self) -> (Duration, QuorumAge) {
         let data = self.data.clone();
         let server = self.server.clone();
-        // openraft accepts proposals for the longest election time-out after a quorum's acknowledgement.
+        // openraft accepts proposals for the maximum election timeout after a quorum's last acknowledgment.
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let age = move || {
             let single_voter = {
@@ -88,7 +89,7 @@ impl Replicate for RaftConsensus {
                     .last_quorum_acked
                     .map(|acked| acked.elapsed())
             };
-            // A single voter is its own quorum, and openraft notes no acknowledgement.
+            // A single voter is its own quorum, and openraft records no acknowledgment in that case.
             if single_voter {
                 Some(Duration::ZERO)
             } else {
@@ -108,7 +109,7 @@ fn replies_of(result: ClientWriteResult<TypeConfig>) -> Result<Vec<Reply>, Submi
         Err(ClientWriteError::ForwardToLeader(forward)) => Err(SubmitError::NotLeader {
             leader: forward.leader_node.map(|member| member.public),
         }),
-        // Discarded here, the entry may still be committed through another leader, whose replies we can't see.
+        // This node discarded the entry, but another leader may still commit it, so the outcome is unknown.
         Err(_) => Err(SubmitError::Unknown),
     }
 }

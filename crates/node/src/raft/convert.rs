@@ -1,4 +1,5 @@
-//! openraft's messages to and from the peer protocol. Entries' bytes are shared, never copied.
+//! Converts between openraft's messages and the protobuf messages of the peer protocol. The bytes of log entries are
+//! shared, never copied.
 
 use crate::identity::markers::RebuildRecord;
 use openraft::alias::{CommittedLeaderIdOf, LeaderIdOf};
@@ -140,7 +141,7 @@ fn entry(entry: proto::LogEntry) -> Result<Entry> {
     })
 }
 
-/// `synced` is the last index on this node's own disk.
+/// Encodes an append request. `synced` is the last log index that this leader has synced to its own disk.
 pub(crate) fn append_to_proto(
     request: AppendEntriesRequest<TypeConfig>,
     synced: u64,
@@ -211,8 +212,9 @@ pub(crate) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>) -> proto:
     }
 }
 
-/// The protocol does not name the leader that asked for an election. It is taken to be the one of this node's `own` vote,
-/// if the candidate's term is the next one.
+/// Decodes a vote request. For a leadership transfer, openraft needs the vote of the leader that started the transfer,
+/// which the protocol does not carry. This node's `own` vote is used instead, provided that the candidate's term is the
+/// next one.
 pub(crate) fn vote_request(
     request: proto::VoteRequest,
     own: Vote,

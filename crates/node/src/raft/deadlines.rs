@@ -1,7 +1,7 @@
-//! Deadlines of requests to other nodes, which adapt so that a slow node is not taken for a dead one.
+//! Adaptive deadlines for requests to other nodes, so that a slow node is not mistaken for a dead one.
 //!
-//! A deadline doubles when a request has used a third of it or missed it, up to four times its base. It halves again
-//! when a request has used less than an eighth.
+//! A deadline doubles, up to four times its base value, when a request takes at least a third of the allowed time. The
+//! deadline halves again when a request takes less than an eighth.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,17 +10,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
 
-/// The most by which a deadline's base is multiplied.
+/// Maximum factor by which an adaptive deadline may exceed its base value.
 pub(super) const FACTOR_MAX: u32 = 4;
 
-/// Kinds of request, each with a deadline of its own.
+/// The kinds of request to a peer. Each kind has its own adaptive deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Call {
-    /// Also a transfer of leadership.
+    /// A vote request or a leadership transfer.
     Vote,
     PreVote,
     Heartbeat,
-    /// Opening a stream.
+    /// Opening an append stream, or the feature level check that precedes a stream or snapshot.
     Open,
     Append,
     SmallProbe,
@@ -28,11 +28,11 @@ pub(super) enum Call {
     Forward,
 }
 
-/// The deadlines by node and kind of request.
+/// The adaptive deadlines of all requests to peers, by node id and kind of request.
 #[derive(Default)]
 pub(super) struct Deadlines(Mutex<BTreeMap<(u64, Call), Deadline>>);
 
-/// One deadline. Clones share it.
+/// A timeout that grows and shrinks with the duration of recent requests. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Deadline {
     base: Duration,
@@ -40,7 +40,7 @@ pub(super) struct Deadline {
 }
 
 impl Deadlines {
-    /// The deadline of a kind of request to a node, which begins at `base`.
+    /// Returns the deadline for requests of kind `call` to `node_id`, creating it with the value `base` on first use.
     pub(super) fn of(&self, node_id: u64, call: Call, base: Duration) -> Deadline {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.entry((node_id, call))
@@ -57,12 +57,12 @@ impl Deadline {
         }
     }
 
-    /// The time that the next request gets.
+    /// Returns the timeout for the next request.
     pub(super) fn limit(&self) -> Duration {
         self.base * self.factor.load(Ordering::Relaxed)
     }
 
-    /// Adapts to a request that has ended after this time, in whatever way.
+    /// Adapts the deadline to the duration of a finished request, whether that request succeeded, failed or timed out.
     pub(super) fn record(&self, took: Duration) {
         let factor = self.factor.load(Ordering::Relaxed);
         let limit = self.base * factor;
@@ -74,7 +74,7 @@ impl Deadline {
         }
     }
 
-    /// Runs `call`, and returns an error when it misses this deadline.
+    /// Runs `call` with the current timeout, and adapts the deadline to the call's duration.
     pub(super) async fn run<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
@@ -86,7 +86,7 @@ impl Deadline {
     }
 }
 
-/// Runs `call`, and returns an error when it takes longer than `limit`.
+/// Runs `call`, and returns a `DeadlineExceeded` status if the call takes longer than `limit`.
 pub(super) async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,

@@ -1,18 +1,18 @@
-//! Notices a node that lost what it acknowledged.
+//! Detects a node that has lost log entries or a vote that it had acknowledged.
 //!
-//! A leader counts an acknowledged entry toward the quorum for good, and a vote can't be given twice. A node that later
-//! lacks one of them (its disk lied, or somebody restored an old copy of its directory) breaks that, and openraft checks
-//! it in debug builds only: in a release build it would send the entries again as if nothing had happened. So every
-//! node keeps in memory, for every other node, the highest vote that it showed and the highest index that it had on its
-//! disk under that vote. This knowledge has two uses:
+//! Raft relies on acknowledged entries and votes being permanent. A node can still lose them, if its disk ignores syncs
+//! or an old copy of its data directory is restored. openraft checks for this only in debug builds; a release build
+//! would silently resend the entries. Every node therefore keeps in memory a *log position* for each peer: the highest
+//! vote that the peer has shown, and the highest index that the peer had on disk under that vote. The positions have
+//! two uses:
 //!
-//! - A node asks the others when it starts (`recall.rs`), is told in every poll (`histories.rs`), and stops when it has
-//!   less than they remember. Each process of the node has its own position, so that the node's log at startup is
-//!   compared only with what its earlier processes acknowledged.
-//! - A leader stops replicating to a follower that lacks entries which it acknowledged to this very leader: the disk
-//!   below a running process lost them, or nobody could be asked at the start.
+//! - A node learns its own position from its peers at startup (`recall.rs`) and in every poll (`histories.rs`), and
+//!   stops if its disk has less. Each process of the node has a separate position, so that the log at startup is
+//!   compared only with what earlier processes acknowledged.
+//! - A leader stops replicating to a follower that lacks entries which the follower acknowledged to this same leader.
+//!   That happens if a running process's disk loses data, or if no peer could be asked at startup.
 //!
-//! A loss goes unnoticed here when every node that remembers the old position has been restarted since.
+//! This module misses a loss if every node that remembered the old position has restarted since.
 
 use openraft::vote::RaftLeaderId;
 use ordo_storage::LeaderId;
@@ -23,16 +23,18 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use uuid::Uuid;
 
-/// Most processes of one peer whose positions are stored separately. Each restart of the peer is a new process.
+/// Maximum number of processes of one peer whose log positions are stored separately. Each restart of the peer is a new
+/// process.
 const PROCESSES_MAX: usize = 4;
 
-/// Log positions that all peers have shown.
+/// The `PeerFence` of every peer, by node id and storage id.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fences(Arc<Mutex<ByNode>>);
 
 type ByNode = BTreeMap<(u64, Uuid), Arc<Fence>>;
 
-/// Log position that one peer has shown to have on its disk.
+/// Remembers the highest vote and log index that one peer is known to have stored, in order to detect that the peer has
+/// lost data.
 #[derive(Debug)]
 pub(crate) struct Fence {
     node_id: u64,
@@ -41,16 +43,17 @@ pub(crate) struct Fence {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The highest position of each of the peer's processes, by process id, in the order of their first contact. When
-    /// the list is full, the two oldest elements are merged, so the first also covers all earlier processes.
+    /// The process id and highest log position of each of the peer's processes, in order of first contact. When the
+    /// list is full, the two oldest elements are merged, so the first element also covers all earlier processes.
     shown: Vec<(u64, LogPosition)>,
-    /// The process that last answered at the peer's address.
+    /// The id of the process that last answered a poll at the peer's address.
     answering: Option<u64>,
+    /// Set once this node, as the leader, has found that the peer lost acknowledged entries.
     closed: Option<Lost>,
 }
 
 impl State {
-    /// The place of a process in `shown`, to which a new one is added.
+    /// Returns the index of `process_id` in `shown`, adding the process if it is new.
     fn place_of(&mut self, process_id: u64) -> usize {
         if let Some(place) = self.shown.iter().position(|(id, _)| *id == process_id) {
             return place;
@@ -69,18 +72,19 @@ fn highest(shown: &[(u64, LogPosition)]) -> LogPosition {
     positions.max().unwrap_or_default()
 }
 
-/// Extent of a node's log: an index, and the vote under which the node got there. Under one vote it never shrinks.
+/// How far a node's log has advanced: the node's vote, and its last stored index under that vote. Positions compare by
+/// vote first. Under one vote, the index never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "[u64; 3]", into = "[u64; 3]")]
 pub struct LogPosition {
-    /// The vote.
+    /// The term and candidate of the node's vote.
     pub vote: LeaderId,
-    /// The last index on the disk; 0 where only the vote is known.
+    /// The last log index on the node's disk; 0 if only the vote is known.
     pub index: u64,
 }
 
 impl Default for LogPosition {
-    /// No vote and no entry.
+    /// Returns the position of a node that has no vote and no entries.
     fn default() -> Self {
         Self {
             vote: LeaderId::new(0, 0),
@@ -133,7 +137,7 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// A peer that lost acknowledged entries.
+/// Error for a peer that has lost log entries which it had acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "node {node_id} lost entries: it acknowledged index {acknowledged} in term {} and now has nothing that \
@@ -165,8 +169,8 @@ impl Fences {
 }
 
 impl Fence {
-    /// Returns an error if the leader named by `vote` may replicate nothing to the peer any more. A later leader counts
-    /// none of the lost acknowledgments, even if it is the same node.
+    /// Fails if the leader `vote` has found that the peer lost entries, and must therefore not replicate to the peer. A
+    /// later leader, even on the same node, is not blocked, because it relies on none of the lost acknowledgments.
     pub(crate) fn check(&self, vote: LeaderId) -> Result<(), Lost> {
         let closed = self.state().closed;
         closed
@@ -174,7 +178,7 @@ impl Fence {
             .map_or(Ok(()), Err)
     }
 
-    /// Notes that a process of the peer gave `vote`, and has everything through `index` under it.
+    /// Records that the peer's process `process_id` has stored `vote`, and under that vote the log through `index`.
     pub(crate) fn has(&self, process_id: u64, vote: LeaderId, index: u64) {
         let mut state = self.state();
         let place = state.place_of(process_id);
@@ -184,8 +188,8 @@ impl Fence {
         *shown = LogPosition { vote, index }.max(*shown);
     }
 
-    /// Notes that a process has answered at the peer's address. One that made contact after it runs on a copy of the
-    /// peer's disk, and what it has shown is not held against the peer.
+    /// Records that `process_id` answered at the peer's address, and so is the real peer. Processes that first made
+    /// contact after that process must be running on clones of the peer's disk, so their positions are discarded.
     pub(crate) fn answered_by(&self, process_id: u64) {
         let mut state = self.state();
         let place = state.place_of(process_id);
@@ -193,17 +197,18 @@ impl Fence {
         state.answering = Some(process_id);
     }
 
-    /// Returns true if a caller is the process at the peer's address. Versions before 0.6 name no process.
+    /// Returns true if `process_id` is the process that answers at the peer's address, and so not a clone. Also true
+    /// for 0, because versions before 0.6 send no process id.
     pub(crate) fn is_at_its_address(&self, process_id: u64) -> bool {
         process_id == 0 || self.state().answering == Some(process_id)
     }
 
-    /// The highest position that the peer ever showed.
+    /// Returns the highest log position that any of the peer's processes has shown.
     pub(crate) fn shown(&self) -> LogPosition {
         highest(&self.state().shown)
     }
 
-    /// What each of the peer's processes has shown, in the order in which they made contact.
+    /// Returns the highest log position of each of the peer's processes, in order of first contact.
     pub(crate) fn shown_by_process(&self) -> Vec<ShownByProcess> {
         let to_proto = |&(process_id, position): &(u64, LogPosition)| ShownByProcess {
             process_id,
@@ -216,17 +221,18 @@ impl Fence {
     /// at least this position on its disk when it started.
     ///
     /// For example, under one vote, process A acknowledges index 10. The peer restarts as process B with index 10, and
-    /// reaches 50 before its start is checked. The result for B is 10; comparing with 50 would report a false loss.
+    /// reaches 50 before B's starting position is checked. The result for B is 10; comparing with 50 would report a
+    /// false loss.
     pub(crate) fn shown_before(&self, process_id: u64) -> LogPosition {
         let mut state = self.state();
         let place = state.place_of(process_id);
         highest(&state.shown[..place])
     }
 
-    /// Notes that the peer reported to the leader named by `vote` that its entry at `index` is not the leader's.
+    /// Handles the peer's report to the leader `vote` that the peer's log does not match at `index`.
     ///
     /// For example, the peer has acknowledged index 10 to this leader. A conflict at 11 is normal. A conflict at 10 or
-    /// below means that the peer lost entries, and this leader stops replicating to it.
+    /// below means that the peer lost entries, and this leader stops replicating to the peer.
     ///
     /// # Errors
     /// Fails if the peer had acknowledged that entry to this leader, or if this leader has already found a loss. The
@@ -235,8 +241,8 @@ impl Fence {
         self.check(vote)?;
         let mut state = self.state();
         let shown = highest(&state.shown);
-        // Under another vote the acknowledgements were to another leader, whose entries may have been replaced.
-        // Index 0 stands for a vote alone, which a new cluster's nodes give with an empty log.
+        // Acknowledgments under another vote went to another leader, whose entries may have been replaced since. Index
+        // 0 means a vote without entries, which is normal in a new cluster.
         if vote != shown.vote || shown.index == 0 || index > shown.index {
             return Ok(());
         }

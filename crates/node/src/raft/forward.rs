@@ -1,5 +1,5 @@
-//! Lets any node commit audit rows and recovery tokens through the leader, learn how far the leader has applied, and
-//! have it transfer leadership.
+//! Forwards requests from any node to the leader: to commit audit rows and recovery tokens, to get a confirmed read
+//! index, and to transfer leadership.
 
 use super::calls::{Peers, Purpose};
 use super::deadlines::{Call, FACTOR_MAX, within};
@@ -16,12 +16,13 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Base of the deadline.
+/// Initial value of the adaptive deadline for a call that is forwarded to the leader.
 const FORWARD_WITHIN: Duration = Duration::from_secs(2);
-/// More than the leader takes to give up on a transfer.
+/// Timeout for a forwarded leadership transfer. Longer than the leader's own timeout for a transfer, so that the
+/// leader's error reaches the caller.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(15);
 
-/// Reaches the leader, which may be this node.
+/// Sends requests to the leader, which may be this node.
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     pub(crate) raft: Raft,
@@ -30,8 +31,8 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Commits `commands`, which may be none. Returns an index that covers every change acknowledged before this call.
-    /// After an error they may have been committed.
+    /// Commits `commands`, which may be empty, through the leader. Returns a log index that covers every change
+    /// acknowledged before this call. After an error, the commands may or may not have been committed.
     pub(crate) async fn forward(&self, commands: Vec<Command>) -> Result<u64, Status> {
         let leader = self.raft.metrics().borrow_watched().current_leader;
         let deadline = self
@@ -48,8 +49,8 @@ impl Forwarder {
         Ok(response.into_inner().applied_index)
     }
 
-    /// Has another node, which leads, commit `audit` and transfer leadership to `node_id`, or for 0 to any voter.
-    /// Returns the new leader.
+    /// Asks the leader, which must be another node, to commit `audit` and then transfer leadership to `node_id`, or to
+    /// any voter if `node_id` is 0. Returns the new leader's id.
     pub(crate) async fn hand_over(&self, audit: Command, node_id: u64) -> Result<u64, Status> {
         let (to, mut client) = self.leader()?;
         let audit = Some(self.encode(vec![audit]));
@@ -83,7 +84,8 @@ impl Forwarder {
         proto::ForwardRequest { entry }
     }
 
-    /// The leader's side. A node that has been removed gets nothing.
+    /// Handles a forwarded request on the leader. Refuses a caller that is not a member, and commands other than audit
+    /// rows and recovery tokens.
     pub(super) async fn serve(
         &self,
         from: NodeName,
@@ -123,7 +125,8 @@ impl Forwarder {
     }
 }
 
-/// Explains the response of a leader that does not have this call yet.
+/// Replaces the `Unimplemented` status of a version 0.1 leader, which lacks the `Forward` call, with advice for the
+/// operator.
 fn explained(leader: u64, status: Status) -> Status {
     match status.code() {
         Code::Unimplemented => Status::unimplemented(format!(

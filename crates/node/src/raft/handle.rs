@@ -3,5 +3,5 @@
 use crate::leader::Event;
 use ordo_storage::{Machine, TypeConfig};
 
-/// The handle of this node's consensus.
+/// The handle to this node's openraft instance.
 pub type Raft = openraft::Raft<TypeConfig, Machine<Event>>;

@@ -1,4 +1,5 @@
-//! Metadata of every call between nodes: the caller, the addressee, their cluster and the caller's feature levels.
+//! The gRPC metadata of every call between nodes, and the checks on it. The metadata names the caller, the addressee,
+//! their cluster, and the highest feature level that the caller supports.
 
 use super::handle::Raft;
 use super::levels::{Levels, check_level};
@@ -17,18 +18,21 @@ use uuid::Uuid;
 const CLUSTER: &str = "ordo-cluster";
 const FROM: &str = "ordo-from";
 const TO: &str = "ordo-to";
-/// The highest feature level that the caller supports; version 0.1.0 does not send it.
+/// Metadata key for the highest feature level that the caller supports. Version 0.1.0 does not send it.
 const LEVEL_MAX: &str = "ordo-level-max";
-/// The process id of the sender of a call or a response. Versions before 0.6 do not send it.
+/// Metadata key for the process id of the sender of a call or response. Versions before 0.6 do not send it.
 const PROCESS: &str = "ordo-process";
-/// In a candidate's call: its own membership, by which it counts the votes, names it with its storage.
+/// Metadata flag on a vote request: the candidate's own membership, by which the votes are counted, lists the candidate
+/// with its current storage id.
 const MEMBER: &str = "ordo-member";
-/// In a stream of appends: it has one heartbeat. Without this, version 0.4.0 responds only once its disk has synced.
+/// Metadata flag on an append stream that carries a single heartbeat. Without the flag, version 0.4.0 responds only
+/// after its disk has synced.
 pub(super) const HEARTBEAT: &str = "ordo-heartbeat";
-/// In a stream of appends: the leader understands reports that bytes are arriving.
+/// Metadata flag on an append stream: the leader understands the `Arriving` responses with which a follower reports
+/// progress on a long request.
 pub(super) const ARRIVALS: &str = "ordo-arrivals";
 
-/// Identifies a node in the membership: its number and the id of its data directory.
+/// Identifies a member by its node id and the storage id of its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct NodeName {
     pub(crate) node_id: u64,
@@ -68,14 +72,15 @@ impl NodeName {
         }
     }
 
-    /// Returns true if the membership has this node id with this storage id.
+    /// Returns true if `membership` lists this node id with this storage id.
     pub(crate) fn is_in(self, membership: &Membership) -> bool {
         let member = membership.get_node(&self.node_id);
         member.is_some_and(|member| member.storage_id == self.storage_id)
     }
 }
 
-/// Adds the metadata to `message`. Returns an error before this node belongs to a cluster.
+/// Wraps `message` in a request to the node `to`, with the metadata that every peer call needs. Fails if this node does
+/// not belong to a cluster yet.
 pub(crate) fn addressed<T>(
     message: T,
     identity: &Identity,
@@ -99,7 +104,8 @@ pub(crate) fn addressed<T>(
     Ok(request)
 }
 
-/// A response that names this process, for one that shows what is on this node's disk.
+/// Wraps `message` in a response that carries this node's process id. Used for responses that acknowledge a vote or log
+/// entries, which the caller records per process (`fence.rs`).
 pub(super) fn signed<T>(message: T, identity: &Identity) -> Response<T> {
     let mut response = Response::new(message);
     response
@@ -108,7 +114,7 @@ pub(super) fn signed<T>(message: T, identity: &Identity) -> Response<T> {
     response
 }
 
-/// The process that sent a call or a response; 0 if it does not say.
+/// Returns the process id of the sender of a call or response, or 0 if the metadata has none.
 pub(super) fn process_of(metadata: &MetadataMap) -> u64 {
     let value = metadata.get(PROCESS);
     value
@@ -116,7 +122,7 @@ pub(super) fn process_of(metadata: &MetadataMap) -> u64 {
         .unwrap_or(0)
 }
 
-/// Adds to a candidate's call that its own membership names it.
+/// Flags a vote request to say that the candidate's own membership lists the candidate with its current storage id.
 pub(crate) fn as_member<T>(request: Request<T>) -> Request<T> {
     flagged(request, MEMBER)
 }
@@ -127,7 +133,7 @@ pub(super) fn flagged<T>(mut request: Request<T>, key: &'static str) -> Request<
     request
 }
 
-/// Checks a call's cluster and addressee, and returns the caller.
+/// Checks that a call is for this cluster and addressed to this node and storage id. Returns the caller's name.
 pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeName, Status> {
     let text = |key: &'static str| {
         let value = metadata.get(key).and_then(|value| value.to_str().ok());
@@ -163,7 +169,8 @@ pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeN
     Ok(from)
 }
 
-/// Refuses a caller whose certificate is not that of the node it claims to be. Only a plaintext connection has none.
+/// Fails if the caller's certificate does not belong to the node that the caller claims to be. A plaintext caller has
+/// no certificate, and passes unless TLS is required.
 pub(super) fn check_certificate(
     from: NodeName,
     certificate: Option<&Certificate>,
@@ -183,7 +190,7 @@ pub(super) fn check_certificate(
     )))
 }
 
-/// Refuses a message in which the caller leads or stands for election as another node.
+/// Fails if `vote` names a leader or candidate other than the caller.
 pub(super) fn check_vote(from: NodeName, vote: &Vote) -> Result<(), Status> {
     match vote.leader_id.node_id {
         node_id if node_id == from.node_id => Ok(()),
@@ -194,7 +201,7 @@ pub(super) fn check_vote(from: NodeName, vote: &Vote) -> Result<(), Status> {
     }
 }
 
-/// Refuses a caller that does not support the cluster's feature level.
+/// Records the highest feature level that the caller supports, and fails if that is below the cluster's level.
 pub(super) fn check_caller_level(
     from: NodeName,
     metadata: &MetadataMap,
@@ -209,10 +216,12 @@ pub(super) fn check_caller_level(
         .map_err(|error| refused(error.to_string()))
 }
 
-/// Refuses a candidate that the membership knows under another storage id: it has lost the votes that it gave.
+/// Refuses a candidate that this node's membership lists with another storage id, because such a candidate has lost its
+/// earlier votes with its data directory.
 ///
-/// If its own membership names it, it was added again while this node was away. Until its log has got that far it
-/// takes itself for the member whose place it has, and must not lead by a membership of long ago.
+/// The exception is a candidate whose own membership lists its new storage id (the `MEMBER` flag): that node was added
+/// again while this node was away. Without the flag, the candidate is still replaying old memberships that refer to its
+/// predecessor, and must not lead under those.
 pub(crate) fn check_candidate(
     from: NodeName,
     metadata: &MetadataMap,
@@ -234,7 +243,7 @@ fn refused(text: String) -> Status {
     Status::failed_precondition(text)
 }
 
-/// The membership in effect on this node.
+/// Returns this node's effective membership, which may not be committed yet.
 pub(crate) fn membership(raft: &Raft) -> StoredMembership {
     use openraft::async_runtime::WatchReceiver;
     raft.metrics()

@@ -1,16 +1,18 @@
-//! Notices that the cluster has two histories, and keeps either from overwriting the other.
+//! Detects that the cluster's log has split into two histories, and keeps either history from overwriting the other.
 //!
-//! Nodes 1 and 3 commit entries 90 to 95 while node 2 is down. Node 3 is then reverted to entry 89, and starts beside node 2
-//! while node 1 does not answer. That looks like an ordinary restart, so the two elect a leader, which writes other
-//! entries from 90 on. Raft assumes that this cannot happen, and node 1 would follow that leader.
+//! For example, nodes 1 and 3 commit entries 90 to 95 while node 2 is down. Node 3 is then reverted to entry 89, and
+//! starts together with node 2 while node 1 is unreachable. That looks like an ordinary restart, so the two elect a
+//! leader, which writes different entries from 90 on. Raft assumes that this cannot happen, and node 1 would follow the
+//! new leader.
 //!
-//! Every poll therefore carries each side's last applied entry, which the other compares with its
-//! [lineage](ordo_storage::Lineage). A leader polls before each stream or snapshot, and a follower also checks each request.
-//! Two nodes that *conflict* take no part in consensus with each other, and tell all others. Once one of the two leads a
-//! quorum, the other stops. So a single node that returns cannot stop a working cluster, and some node is left to report.
+//! Every poll between nodes therefore carries each side's last applied entry, which the other side compares with its
+//! [lineage](ordo_storage::Lineage). A leader polls before each append stream or snapshot, and a follower also checks
+//! each request. Two nodes that *conflict* refuse Raft traffic from each other, and tell all other nodes. Once one of
+//! the two leads a quorum, the other stops. So a single returning node cannot stop a working cluster, and some node is
+//! left to report the conflict.
 //!
-//! A clone of a node has its name, and calls the same addresses. So what a caller says counts only if it is the process
-//! that answers this node's own polls. Any other caller just gets an answer.
+//! A clone of a node has the same node id and storage id, and calls the same addresses. A caller's report is therefore
+//! trusted only if the caller is the process that answers this node's own polls. Any other caller only gets a response.
 
 mod findings;
 mod following;
@@ -37,7 +39,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::time::Instant;
 use tonic::Status;
 
-/// What this node knows about its own past and that of the others.
+/// Compares this node's log history with those of other nodes, and tracks conflicts and reverted disks.
 pub(crate) struct Histories {
     identity: Arc<Identity>,
     fences: Fences,
@@ -45,6 +47,7 @@ pub(crate) struct Histories {
     state: Mutex<State>,
 }
 
+/// This node's log and state store, and the log position that they had when this process started.
 struct Disk {
     log: Log,
     store: StateStore,
@@ -54,21 +57,24 @@ struct Disk {
 #[derive(Default)]
 struct State {
     findings: Findings,
-    /// What the file has.
+    /// The findings as last written to the file CONFLICTS.
     stored: Findings,
-    /// When the last conflict was added.
+    /// When the latest conflict was added, or else when the stored findings were loaded.
     noticed_at: Option<Instant>,
-    /// The nodes that have run with less than they once showed to this one.
+    /// The ids of peers that started with a lower log position than they had earlier shown to this node.
     reverted: BTreeSet<u64>,
-    /// The end of the log that a leader wanted to replace, and when, until the node that wrote it has answered.
+    /// This node's last log entry, if a leader wanted to overwrite it, and the time of the first attempt. Cleared when
+    /// the former leader that wrote the entry proves not to have been reverted.
     doubted: Option<(LogId, Instant)>,
-    /// The highest commit that a leader has announced. Consensus is told only of those within this node's log.
+    /// The highest committed entry that any leader has announced. openraft is told only of commits within this node's
+    /// log.
     announced_commit: Option<LogId>,
 }
 
-/// What a node has on its disk. The vote is read last, because the log shrinks only under a higher one.
+/// Returns this node's vote and the last log index on its disk. The vote is read last, because the log shrinks only
+/// under a higher vote, so a concurrent truncation cannot look like a loss.
 fn position(log: &Log, store: &StateStore) -> LogPosition {
-    // After a snapshot the log may begin behind the state, and a crash may come before it does.
+    // After a snapshot is installed, the state may be ahead of the log, and a crash can leave the two that way.
     let applied = store.last_applied().map(|id| id.index);
     let index = log.last_synced_index().max(applied).unwrap_or(0);
     let vote = log.vote();
@@ -76,7 +82,8 @@ fn position(log: &Log, store: &StateStore) -> LogPosition {
         .into()
 }
 
-/// Returns true if a node's membership is one that this history has left, and not one that only another history has.
+/// Returns true if the membership reported in `history` is an earlier membership of this node's own history, as opposed
+/// to one that exists only in another history. A non-member that reports such a membership has missed its own removal.
 fn was_removed(disk: &Disk, history: &proto::History) -> bool {
     let applied = disk.store.applied();
     let set_by = history.membership.map(convert::log_id);
@@ -95,7 +102,9 @@ impl Histories {
         }
     }
 
-    /// Takes the storage before consensus starts, with the highest position that a witness has `recalled` of it.
+    /// Attaches this node's storage and loads the stored findings, before Raft starts. `recalled` is a peer's id and
+    /// the highest log position that the peer remembers of this node. If the disk has less, this node is marked as an
+    /// older copy.
     pub(crate) fn open(
         &self,
         log: Log,
@@ -123,7 +132,8 @@ impl Histories {
         Ok(())
     }
 
-    /// Refuses to take part in consensus with a node of another history, or with any if this one has to stop.
+    /// Fails if this node must not exchange Raft traffic with `other`: the two conflict, or either has to stop because
+    /// of a conflict or a reverted disk.
     pub(super) fn check(&self, other: NodeName) -> Result<(), Status> {
         let own = NodeName::of(&self.identity);
         let findings = &self.lock().findings;
@@ -141,12 +151,12 @@ impl Histories {
         *announced = commit.max(*announced);
     }
 
-    /// The highest commit that another node has announced as the leader.
+    /// Returns the highest committed entry that any leader has announced to this node.
     pub(crate) fn announced_commit(&self) -> Option<LogId> {
         self.lock().announced_commit
     }
 
-    /// What this node tells another.
+    /// Builds the report of this node's history for the peer `to`. Returns `None` before the storage is attached.
     pub(super) fn account(&self, to: NodeName) -> Option<proto::History> {
         let disk = self.disk.get()?;
         let kept = self.kept(disk);
@@ -173,7 +183,7 @@ impl Histories {
         })
     }
 
-    /// Takes a caller's account, and returns this node's.
+    /// Processes the history report in a caller's poll, and returns this node's report.
     pub(super) fn answer(
         &self,
         from: NodeName,
@@ -186,12 +196,14 @@ impl Histories {
             self.compare(disk, from, history)
         };
         let mut account = self.account(from)?;
-        // A conflict is not kept if the caller became a member only in the other history.
+        // Add the conflict just found explicitly, because a conflict with a caller that is a member only in the other
+        // history is not stored.
         account.conflicts.extend(found.map(Conflict::to_proto));
         Some(account)
     }
 
-    /// Takes the account of the process that has answered at a node's address.
+    /// Processes the history report in a peer's response to a poll. The responding process is trusted, because it
+    /// answered at the peer's address.
     pub(super) fn learn_answer(&self, from: NodeName, history: &proto::History) {
         let fence = self.fences.of(from.node_id, from.storage_id);
         fence.answered_by(history.process_id);
@@ -200,8 +212,9 @@ impl Histories {
         }
     }
 
-    /// Returns true if a caller's word may stop a node. An only voter also believes nodes that it does not know: if it
-    /// was reverted to the time before they joined, it has no address for them, and would go on leading beside them.
+    /// Returns true if a caller's report is trusted enough to stop a node. Normally the caller must be the process that
+    /// answers at its address. A sole voter also trusts nodes outside its membership: a sole voter that was reverted to
+    /// before they joined has no address for them, and would otherwise keep leading alongside them.
     fn believes(&self, disk: &Disk, from: NodeName, process_id: u64) -> bool {
         let fence = self.fences.of(from.node_id, from.storage_id);
         fence.is_at_its_address(process_id) || {
@@ -210,15 +223,18 @@ impl Histories {
         }
     }
 
-    /// Compares this node's disk with what another node remembers of it.
+    /// Marks this node as an older copy if its disk has less than the log positions that the peer `from` remembers of
+    /// it.
     fn check_own_past(&self, disk: &Disk, from: NodeName, remembered: &[proto::ShownByProcess]) {
         let findings = &mut self.lock().findings;
-        // It is too late to keep this node out of a history that it has begun, and that history may need it.
+        // If this node already conflicts with that peer, this node has begun another history. Stopping now is too late,
+        // and that history may depend on this node.
         if findings.involves(from) {
             return;
         }
         for process in remembered {
-            // A machine that was reverted with its memory has not started again.
+            // A virtual machine that was reverted together with its memory keeps its process id, so the current process
+            // is checked too, against its current position.
             let is_this = process.process_id == self.identity.process_id;
             let found = if is_this {
                 position(&disk.log, &disk.store)
@@ -234,14 +250,16 @@ impl Histories {
                     has_run: true,
                 });
             }
-            // Any later process is that of a clone.
+            // Any process that made contact after this one belongs to a clone.
             if is_this {
                 break;
             }
         }
     }
 
-    /// Takes another node's account. Returns the conflict between the two, if that shows one.
+    /// Processes the history report of a trusted peer: records whether the peer was reverted, merges the conflicts and
+    /// outsiders that the peer knows, and checks this node's own disk. Returns the conflict between the two nodes, if
+    /// the report reveals one.
     fn learn(&self, disk: &Disk, from: NodeName, history: &proto::History) -> Option<Conflict> {
         let shown = self
             .fences
@@ -263,21 +281,24 @@ impl Histories {
         let was_removed = was_removed(disk, history);
         let told = history.conflicts.iter().filter_map(Conflict::from_proto);
         for mut conflict in told.chain(found) {
-            // Removed nodes can form a quorum under an old membership, and must not stop a member.
+            // Ignore a non-member's claim that some node must stop, because removed nodes can form a quorum under an
+            // old membership. The exception is a claim against this node from a peer that was never removed in this
+            // history.
             if !is_member && (was_removed || conflict.stopped != Some(own)) {
                 conflict.stopped = None;
             }
             self.add(disk, conflict);
         }
-        // A former member may be the only node that an outsider can find.
+        // A non-member that is in no conflict is trusted too, because a former member may be the only node that an
+        // outsider can reach.
         let is_witness = is_member || !self.involves(from);
         self.learn_outsiders(disk, is_witness, &history.outsiders);
         self.check_own_past(disk, from, &history.shown);
         found
     }
 
-    /// Returns the conflict that another node's account shows. One with a node that is not a member is recorded, which
-    /// reports it and stops no member.
+    /// Returns the conflict between this node's log and the history that `from` reports, if there is one. A conflicting
+    /// node that is not a member is recorded as an outsider, which raises a problem but stops no member.
     fn compare(&self, disk: &Disk, from: NodeName, history: &proto::History) -> Option<Conflict> {
         let applied = disk.store.applied();
         let pair = [NodeName::of(&self.identity), from];
@@ -314,7 +335,8 @@ impl Histories {
         }
     }
 
-    /// Takes an operator's decision to do without what a node has that is not a member.
+    /// Records the operator's decision to abandon the conflicting log of the non-member `node_id`. Fails if no such
+    /// outsider is known.
     pub(crate) fn give_up_outsider(&self, node_id: u64) -> Result<(), String> {
         if self.lock().findings.outsiders.give_up(node_id) {
             return Ok(());
@@ -324,7 +346,7 @@ impl Histories {
         ))
     }
 
-    /// Notes the members that have left since `before`.
+    /// Remembers the addresses of the members that are in `before` but not in `current`.
     pub(crate) fn note_departures(&self, before: &Membership, current: &Membership, now_ms: u64) {
         self.lock()
             .findings
@@ -332,12 +354,12 @@ impl Histories {
             .update(before, current, now_ms);
     }
 
-    /// The ids and peer addresses of nodes that were members until recently.
+    /// Returns the node ids and peer addresses of recently removed members.
     pub(super) fn former_members(&self) -> Vec<(u64, String)> {
         self.lock().findings.former_members.places()
     }
 
-    /// Returns true if a node is known to be part of a conflict.
+    /// Returns true if `node` is known to have a log that conflicts with another node's.
     pub(super) fn involves(&self, node: NodeName) -> bool {
         self.lock().findings.involves(node)
     }
@@ -355,8 +377,9 @@ impl Histories {
         }
     }
 
-    /// The last entry that no leader may replace. That is the last applied one, unless the log ends with entries of a
-    /// leader that was reverted since: it may have acknowledged them before it could tell this node of their commit.
+    /// Returns the last log entry that no leader may overwrite. Normally that is the last applied entry. If the log
+    /// ends with entries from a leader that has since been reverted, those are protected too: that leader may have
+    /// acknowledged them to clients before telling this node of the commit.
     fn kept(&self, disk: &Disk) -> Option<LogId> {
         let applied = disk.store.last_applied();
         let state = self.lock();
@@ -369,8 +392,9 @@ impl Histories {
             .or(applied)
     }
 
-    /// Forgets the conflicts that an operator has decided. If this node `leads_since` it knows of its own, the other
-    /// nodes in those have to stop.
+    /// Drops the conflicts that an operator has resolved, and decides this node's own conflicts in its favor if it
+    /// leads. `leads_since` tells whether a quorum has confirmed this node as the leader since the given time, which is
+    /// when the latest conflict was found. If so, the other node of each such conflict has to stop.
     pub(crate) fn review(&self, leads_since: impl FnOnce(Instant) -> bool) {
         let own = NodeName::of(&self.identity);
         let Some(disk) = self.disk.get() else {
@@ -390,7 +414,7 @@ impl Histories {
         });
     }
 
-    /// Writes and logs the findings if they have changed.
+    /// Writes the findings to the file CONFLICTS if they have changed, and logs the new ones.
     pub(crate) fn store(&self) -> Result<(), IdentityError> {
         let findings = self.lock().findings.clone();
         if findings == self.lock().stored {
@@ -405,12 +429,13 @@ impl Histories {
         Ok(())
     }
 
-    /// Why this node has to stop, if it does.
+    /// Returns the reason why this node has to stop, or `None` if it may keep running.
     pub(crate) fn exclusion(&self) -> Option<Exclusion> {
         self.lock().findings.exclusion()
     }
 
-    /// Refuses to give up a member's data as a side effect while it may have the only copy of a history.
+    /// Fails if the member `node_id` may have the only copy of a conflicting history. Keeps a replacement or rebuild
+    /// from destroying that data as a side effect.
     pub(crate) fn check_dispensable(&self, node_id: u64) -> Result<(), String> {
         let findings = &self.lock().findings;
         let mut at_stake = findings
@@ -426,7 +451,7 @@ impl Histories {
         Ok(())
     }
 
-    /// What an operator has to decide.
+    /// Returns a status problem for each conflict that an operator has to resolve.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let sentences = self.lock().findings.sentences();
         sentences

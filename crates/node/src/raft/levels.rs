@@ -1,8 +1,9 @@
 //! Keeps nodes that do not support the cluster's feature level out of consensus (guarantee 16).
 //!
-//! Version 0.1.0 accepts any entry, and stops when it can't apply one. So the sender checks: it asks a node for its level
-//! before each stream of entries and each snapshot, and sends it nothing of a higher one. Such a node gets neither
-//! heartbeats nor requests for its vote, so that a quorum of such nodes elects a leader that it can follow.
+//! Version 0.1.0 accepts any entry, and stops when it cannot apply one. So the sender does the checking: before each
+//! append stream and each snapshot, the leader asks the follower for its highest level, and sends nothing of a higher
+//! level. An unsupported node also gets neither heartbeats nor vote requests, so that a quorum of such nodes elects a
+//! leader that they can follow.
 
 use crate::level::{BASE, ClusterLevel, SUPPORTED};
 use openraft::raft::AppendEntriesRequest;
@@ -11,7 +12,7 @@ use ordo_wire::entry::rules_of;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A node does not support a feature level that it would need.
+/// Error for a node that does not support a required feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unsupported {
     #[error(
@@ -29,7 +30,7 @@ pub(crate) enum Unsupported {
     },
 }
 
-/// Checks the highest level that a node supports.
+/// Fails if `supported`, the highest feature level of `node_id`, is below `needed`.
 pub(crate) fn check_level(node_id: u64, supported: u32, needed: u32) -> Result<(), Unsupported> {
     match supported {
         _ if supported >= needed => Ok(()),
@@ -42,7 +43,7 @@ pub(crate) fn check_level(node_id: u64, supported: u32, needed: u32) -> Result<(
     }
 }
 
-/// The levels that the other nodes support, as they said last.
+/// The cluster's feature level, and the highest level that each peer last reported supporting.
 #[derive(Clone)]
 pub(crate) struct Levels {
     pub(crate) cluster: Arc<ClusterLevel>,
@@ -52,7 +53,8 @@ pub(crate) struct Levels {
 #[derive(Clone, Copy)]
 struct NodeLevel {
     supported: u32,
-    /// The level of an entry that this node, as that leader, could not send: a raise that is not committed yet.
+    /// Set if this node could not send the peer an entry that raises the feature level and is not committed yet. Holds
+    /// this node's leader id at the time, and the entry's level.
     withheld: Option<(LeaderId, u32)>,
 }
 
@@ -68,7 +70,7 @@ impl Levels {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the highest level that a node supports.
+    /// Records the highest feature level that a peer supports, and logs an error if that is below the cluster's level.
     pub(super) fn learn(&self, node_id: u64, supported: u32) {
         let mut nodes = self.nodes();
         if nodes.get(&node_id).map(|node| node.supported) == Some(supported) {
@@ -88,19 +90,20 @@ impl Levels {
         }
     }
 
-    /// The highest level that a node supports, if it has said so.
+    /// Returns the highest feature level that a peer supports, or `None` if the peer has not reported one.
     pub(crate) fn supported(&self, node_id: u64) -> Option<u32> {
         self.nodes().get(&node_id).map(|node| node.supported)
     }
 
-    /// Refuses a node that is known not to support the cluster's level.
+    /// Fails if the peer is known not to support the cluster's feature level.
     pub(crate) fn check(&self, node_id: u64) -> Result<(), Unsupported> {
         self.supported(node_id).map_or(Ok(()), |supported| {
             check_level(node_id, supported, self.cluster.get().0)
         })
     }
 
-    /// The same, and refuses a node that can't read an entry of this leader's log.
+    /// Fails if the peer is known not to support the cluster's feature level, or the level of an entry that `leader`
+    /// had to withhold from the peer.
     pub(super) fn check_follower(&self, node_id: u64, leader: LeaderId) -> Result<(), Unsupported> {
         self.check(node_id)?;
         match self.nodes().get(&node_id) {
@@ -112,7 +115,8 @@ impl Levels {
         }
     }
 
-    /// Refuses a request with an entry above the level that the node supported when its stream was opened.
+    /// Fails if `request` has an entry above `supported`, the feature level that the peer reported when the append
+    /// stream was opened. Records the withheld level for `check_follower`.
     pub(super) fn check_entries(
         &self,
         node_id: u64,

@@ -1,8 +1,8 @@
-//! Measures whether this node and the others make progress, and decides when a leader gives way.
+//! Measures whether this node and its peers make progress, and decides when a leader should step down.
 //!
-//! Heartbeats are small and need no disk, so they show neither a disk that hangs nor a link that loses large packets.
-//! Each node therefore times its own writes, and probes every other node with small and large requests. The responses
-//! are small, and say whether their sender could lead. `serve/liveness.rs` takes the measurements.
+//! Heartbeats are small and need no disk, so they reveal neither a hung disk nor a link that drops large packets. Each
+//! node therefore times its own writes, and probes every peer with small and large requests. The responses are small,
+//! and say whether the responding node could lead. `serve/liveness.rs` takes the measurements.
 
 mod decisions;
 mod elections;
@@ -21,55 +21,59 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time without progress from which a disk, a follower or the commits count as stalled.
+/// Time without progress after which a disk, replication to a follower, or committing counts as stalled.
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// The same for flushes of the state and for apply, whose single steps may be long.
+/// Time without progress after which a state flush or apply counts as stalled. Longer than `STALLED_AFTER`, because a
+/// single step of either can be slow.
 const STATE_STALLED_AFTER: Duration = Duration::from_secs(15);
-/// Bytes of a request that shows that a link carries large packets: more than a jumbo frame.
+/// Minimum size in bytes of a request whose arrival proves that a link carries large packets. Larger than a jumbo
+/// frame.
 pub(crate) const LARGE_BYTES: usize = 10 << 10;
-/// Interval of small probes, and of large ones. Each interval without a response counts as a failure.
+/// Intervals between small probes and, below, between large probes. Each interval without a response counts as one
+/// failure.
 pub(crate) const SMALL_PROBE_EVERY: Duration = Duration::from_secs(1);
 pub(crate) const LARGE_PROBE_EVERY: Duration = Duration::from_secs(2);
-/// Probes in a row that fail before a link counts as broken. They are counted and not timed, so that a node whose
-/// process was suspended does not blame its links.
+/// Number of consecutive failed probes after which a link counts as broken. Failures are counted rather than timed, so
+/// that a node whose process was suspended does not blame its links.
 const FAILURES_MAX: u32 = 3;
-/// Age from which a response is ignored.
+/// Age at which a peer's last probe response is stale and ignored.
 const RESPONSE_OLD: Duration = Duration::from_secs(3);
-/// Time for which a node backs off after it gave way, that is, tried to hand over leadership because of a fault. During
-/// the backoff, another leader gives way to this node only if that leader's own fault is proven, and this node stands
-/// for election `CANDIDACY_DELAY` later than the others. Both times double if it soon gives way again.
+/// Initial length of the backoff after this node steps down because of a fault. During the backoff, another leader
+/// transfers leadership to this node only if that leader's own fault is proven, and this node stands for election
+/// `CANDIDACY_DELAY` later than the others. Both times double if this node soon steps down again.
 const BACKOFF_PERIOD: Duration = Duration::from_secs(120);
 const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 const CANDIDACY_DELAY: Duration = Duration::from_secs(2);
 const CANDIDACY_DELAY_MAX: Duration = Duration::from_secs(8);
 
-/// This node's measurements, and the other nodes' last responses.
+/// This node's measurements of its own progress, and the peers' latest probe responses.
 pub(crate) struct Liveness {
     state: Mutex<State>,
-    /// When a leader's last request arrived, or this node last led.
+    /// When the last request from a leader arrived, or when this node was last the leader itself.
     led_at: Mutex<Instant>,
     has_had_leader: AtomicBool,
 }
 
-/// This node's situation, taken twice a second.
+/// A sample of this node's Raft and disk state, taken twice a second.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation {
     pub(crate) vote: Option<Vote>,
     pub(crate) leads: bool,
     pub(crate) avoids_leadership: bool,
-    /// The length of a leader's lease.
+    /// The duration of the leader lease, which is `raft.election_ms_max`.
     pub(crate) lease: Duration,
-    /// Two sets while the voters change.
+    /// The voter ids: one set normally, and the old and new sets during joint consensus.
     pub(crate) voters: Vec<BTreeSet<u64>>,
-    /// The other members, each with the last index that it has stored for this leader.
+    /// Maps the id of each other member to the last log index that this leader has replicated to that member; 0 if this
+    /// node does not lead.
     pub(crate) others: BTreeMap<u64, u64>,
     pub(crate) last_log_id: Option<LogId>,
     pub(crate) committed_index: u64,
     pub(crate) committed_term: u64,
-    /// `None` while a snapshot is installed.
+    /// The last applied log index; `None` while a snapshot is being received or installed.
     pub(crate) applied_index: Option<u64>,
     pub(crate) writes: WriteLatency,
-    /// What other checks have found that keeps this node from counting as healthy.
+    /// Faults of this node that other checks have found, such as an expired certificate or a lack of disk space.
     pub(crate) faults: Vec<Kind>,
 }
 
@@ -81,47 +85,48 @@ struct State {
     commits: Stall,
     apply: Stall,
     flushes: Stall,
-    /// The duration of the last write to the log, at each observation.
+    /// The durations of recent log writes, one sample per observation.
     writes: Recent,
     /// Samples of this leader's last log index, oldest first. Of the samples that are at least [`STALLED_AFTER`] old,
-    /// only the newest is kept. It gives the index that a healthy follower should have stored by now.
+    /// only the newest is kept. That sample is the index that a healthy follower should have stored by now.
     appended: VecDeque<(Instant, u64)>,
-    /// When this node last gave way, and how often it had done so shortly before.
+    /// When this node last stepped down because of a fault, and how many times the resulting backoff was doubled.
     gave_way: Option<(Instant, u32)>,
-    /// The vote of the last leader that began a transfer of leadership.
+    /// The vote of the last leader that began a leadership transfer.
     transferred: Option<Vote>,
     election: Option<elections::Election>,
     awaits_leader_until: Option<Instant>,
-    /// Pairs of other voters of which the first does not reach the second, although this node has reached both.
+    /// Pairs (from, to) of other voters where `from` cannot reach `to`, although this node reaches both.
     splits: BTreeSet<(u64, u64)>,
-    /// What the scrub has found.
+    /// A description of the file damage that the last scrub found, if any.
     damage: Option<String>,
 }
 
-/// What is known of another node, and of the connections to it.
+/// The probe results and replication progress of one peer.
 #[derive(Default)]
 struct Link {
-    /// The last response to a small probe; without contents from a version that has no probes.
+    /// The time and contents of the last response to a small probe. The contents are `None` if the peer's version does
+    /// not implement probes.
     response: Option<(Instant, Option<ProbeResponse>)>,
     small_failures: u32,
-    /// The durations of small probes.
+    /// The round-trip times of recent small probes.
     round_trips: Recent,
-    /// When a large request last arrived there.
+    /// When a large request, either a probe or an append, last reached the peer.
     large_at: Option<Instant>,
     large_failures: u32,
     replication: Stall,
-    /// When it last reported that a snapshot or a long append is arriving.
+    /// When the peer last reported progress in receiving a snapshot or a long append.
     transfer_at: Option<Instant>,
 }
 
-/// The time for which a position has not moved although there is work.
+/// Measures how long a position, such as the commit index, has not advanced although work is pending.
 #[derive(Default)]
 struct Stall {
     position: u64,
     since: Option<Instant>,
 }
 
-/// The last measurements of a duration.
+/// The most recent samples of a duration, newest first.
 #[derive(Default)]
 struct Recent(VecDeque<Duration>);
 
@@ -133,7 +138,7 @@ impl Recent {
         self.0.truncate(Self::KEPT);
     }
 
-    /// Missing measurements count as zero.
+    /// Returns the median of the last `KEPT` samples. Missing samples count as zero.
     fn median(&self) -> Duration {
         let mut sorted = Vec::from(self.0.clone());
         sorted.sort_unstable();
@@ -172,8 +177,8 @@ impl Liveness {
     pub(crate) fn observe(&self, mut seen: Observation) {
         let state = &mut *self.lock();
         let now = Instant::now();
-        // A leader whose disk hangs cannot save its successor's vote, so openraft keeps reporting it as the leader.
-        // That report is ignored once a probe shows that a peer follows a later leader.
+        // A leader whose disk hangs cannot save its successor's vote, so openraft keeps reporting this node as the
+        // leader. Ignore that once a probe shows that a peer follows a newer leader.
         seen.leads &= state.later_leader(seen.vote).is_none();
         let continues = seen.leads && state.own.leads && seen.vote == state.own.vote;
         let last = seen.last_log_id.map_or(0, |id| id.index);
@@ -198,7 +203,7 @@ impl Liveness {
             state.appended.pop_front();
         }
         // Leading counts as contact with a leader, but not once this node has begun a leadership transfer: openraft
-        // keeps reporting it as the leader until the transfer succeeds or it stands for election again.
+        // keeps reporting this node as the leader until the transfer succeeds or a new election starts.
         if seen.leads && seen.vote != state.transferred {
             self.led();
         }
@@ -213,12 +218,13 @@ impl Liveness {
         self.lock().flushes.update(bytes, has_work);
     }
 
-    /// Takes the result of a scrub.
+    /// Records the result of a scrub: a description of the damage, or `None` if all files are intact.
     pub(crate) fn set_damage(&self, damage: Option<String>) {
         self.lock().damage = damage;
     }
 
-    /// Takes the result of a small probe: `None` if there was no response, or none yet.
+    /// Records the result of a small probe. `response` is `None` if the probe failed or is overdue, and `Some(None)` if
+    /// the peer's version does not implement probes.
     pub(crate) fn probed(
         &self,
         node_id: u64,
@@ -239,7 +245,7 @@ impl Liveness {
         });
     }
 
-    /// The usual round trip to a node; zero unless it responds.
+    /// Returns the median round-trip time to a peer, or zero if the peer has not responded recently.
     pub(crate) fn round_trip(&self, node_id: u64) -> Duration {
         self.lock()
             .links
@@ -247,7 +253,7 @@ impl Liveness {
             .map_or(Duration::ZERO, Link::round_trip)
     }
 
-    /// Notes whether a large request has arrived at a node, be it a probe or an append.
+    /// Records whether a large request, either a probe or an append, reached the peer.
     pub(crate) fn sent_large(&self, node_id: u64, has_arrived: bool) {
         self.update(node_id, |link| {
             if has_arrived {
@@ -258,9 +264,9 @@ impl Liveness {
         });
     }
 
-    /// Notes that a node has got further with a snapshot or a long append, of which at least `arrived_bytes` have crossed the
-    /// link. Only many bytes show that the link carries large packets: the small ones at the start of a transfer pass
-    /// a link with a wrong MTU too, and do so again at every retry.
+    /// Records that a peer has made progress in receiving a snapshot or a long append, of which at least
+    /// `arrived_bytes` have arrived. Only `LARGE_BYTES` or more prove that the link carries large packets: the small
+    /// packets at the start of a transfer also pass a link with a wrong MTU, at every retry.
     pub(crate) fn transfer_advanced(&self, node_id: u64, arrived_bytes: u64) {
         if arrived_bytes >= LARGE_BYTES as u64 {
             self.sent_large(node_id, true);
@@ -281,26 +287,26 @@ impl Liveness {
         at.is_none_or(|at| at.elapsed() >= LARGE_PROBE_EVERY / 2)
     }
 
-    /// Notes that a leader's request has arrived.
+    /// Records contact with a leader: a leader's request has arrived, or this node is leading.
     pub(crate) fn led(&self) {
         *self.led_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         self.has_had_leader.store(true, Ordering::Relaxed);
     }
 
-    /// Returns true if a leader's request has arrived since this node started, or it has led.
+    /// Returns true if, since starting, this node has received a leader's request or has been the leader.
     pub(crate) fn has_had_leader(&self) -> bool {
         self.has_had_leader.load(Ordering::Relaxed)
     }
 
-    /// The time since a leader's last request.
+    /// Returns the time since this node last received a leader's request or was the leader itself.
     pub(crate) fn unled_for(&self) -> Duration {
         let at = self.led_at.lock().unwrap_or_else(PoisonError::into_inner);
         at.elapsed()
     }
 
-    /// Starts a backoff because this node gives way. The length doubles if the previous backoff began less than twice
-    /// its own length ago. For example, giving way at 0 s starts a backoff of 120 s. Giving way a second time starts
-    /// one of 240 s if it happens at 200 s, but one of 120 s if it happens at 300 s.
+    /// Starts a backoff because this node steps down. The length doubles if the previous backoff began less than twice
+    /// its own length ago. For example, stepping down at 0 s starts a backoff of 120 s. Stepping down again starts a
+    /// backoff of 240 s if that happens at 200 s, but of 120 s if that happens at 300 s.
     pub(crate) fn gives_way(&self) {
         let mut state = self.lock();
         let last = (state.gave_way).filter(|(at, n)| at.elapsed() < 2 * BACKOFF_PERIOD * (1 << n));
@@ -308,16 +314,16 @@ impl Liveness {
         state.gave_way = Some((Instant::now(), doublings));
     }
 
-    /// Returns true while this node lets the others stand for election first, because it is backing off or its disk is
-    /// slow. `election` is the longest time that they take to stand after a leader's last request. The delay is
-    /// bounded, because this node may have the longest log and be the only one that can win.
+    /// Returns true while this node lets the others stand for election first, because this node is backing off or has a
+    /// slow disk. `election` is the longest time that the others take to stand after a leader's last request. The delay
+    /// is bounded, because this node may have the longest log and be the only one that can win.
     ///
     /// For example, if `election` is 2 s, a node in its first backoff waits until 2 + 2 = 4 s after the leader's last
     /// request, and a node with a slow disk until 2 + 5 = 7 s.
     pub(crate) fn delays_candidacy(&self, election: Duration) -> bool {
         let state = self.lock();
         let backoff = state.backoff().map(|n| CANDIDACY_DELAY * (1 << n));
-        // A candidate saves its own vote before it asks for votes. With a slow disk, its request could arrive after
+        // A candidate saves its own vote before requesting votes. With a slow disk, the requests could arrive after
         // another node has won, and would only depose that new leader.
         let slow = (!state.own.writes.slow_for.is_zero()).then_some(STALLED_AFTER);
         let delay = backoff
@@ -385,7 +391,7 @@ impl Link {
         }
     }
 
-    /// Returns the peer's last response to a probe, or `None` if it had no contents or the peer no longer responds.
+    /// Returns the peer's last probe response, or `None` if the response is stale or had no contents.
     fn report(&self) -> Option<&ProbeResponse> {
         if !self.responds() {
             return None;

@@ -1,7 +1,9 @@
-//! Lets a cluster tell the nodes of those that it has superseded, which may not reach the backup repository.
+//! Lets a restored cluster tell the nodes of a superseded cluster about their mark, because those nodes may be unable
+//! to read the mark from the backup repository.
 //!
-//! A restore with `--supersede` leaves the marks in the new node's data directory, and the nodes that join hear them in
-//! their polls. An old node gets them when it looks at who is at its members' addresses (`strangers.rs`).
+//! A restore with `--supersede` leaves the marks in the new node's data directory, and nodes that join later receive
+//! the marks in their polls. An old node receives them when it identifies the nodes at its members' addresses
+//! (`strangers.rs`).
 
 use crate::backup_status::{mark_from_proto, mark_to_proto};
 use crate::identity::markers::Marker;
@@ -11,7 +13,7 @@ use ordo_wire::internal::v1::ClusterMark;
 use serde::{Deserialize, Serialize};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The marks that a restore or recovery has set.
+/// The file SUPERSEDES, with the marks of the clusters that a restore or recovery has superseded.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Predecessors {
     pub(crate) marks: Vec<Mark>,
@@ -21,7 +23,8 @@ impl Marker for Predecessors {
     const FILE: &'static str = "SUPERSEDES";
 }
 
-/// The marks that this node tells, and the one that it was told.
+/// The marks of the clusters that this node's cluster has superseded, and any mark saying that this node's own cluster
+/// is superseded.
 #[derive(Default)]
 pub(crate) struct Marks(Mutex<State>);
 
@@ -42,12 +45,13 @@ impl Marks {
         self.lock().predecessors.iter().map(mark_to_proto).collect()
     }
 
-    /// Takes over what another member tells.
+    /// Copies the marks of superseded clusters from another member's poll response, unless this node already has marks.
     pub(super) fn adopt(&self, identity: &Identity, marks: &[ClusterMark]) {
         self.keep_own(identity, marks.iter().filter_map(mark_from_proto));
     }
 
-    /// A recovery gives the directory, with its file, to another cluster.
+    /// Stores those `marks` that name this node's cluster as the successor, unless marks are already stored. Other
+    /// marks can be left in the file, because a recovery gives the data directory a new cluster id.
     fn keep_own(&self, identity: &Identity, marks: impl Iterator<Item = Mark>) {
         let own = marks.filter(|mark| mark.successor_id == identity.cluster_id());
         let predecessors = &mut self.lock().predecessors;
@@ -56,7 +60,8 @@ impl Marks {
         }
     }
 
-    /// Takes what a node of any cluster tells.
+    /// Checks the marks reported by a node of any cluster for one that supersedes this node's cluster, and keeps the
+    /// newest such mark.
     pub(crate) fn hear(&self, identity: &Identity, marks: &[ClusterMark]) {
         let mut marks = marks.iter().filter_map(mark_from_proto);
         let own = marks.find(|mark| Some(mark.cluster_id) == identity.cluster_id());
@@ -67,7 +72,7 @@ impl Marks {
             .max_by_key(|mark| mark.written_ms);
     }
 
-    /// The latest mark of this node's cluster that a successor has told.
+    /// Returns the newest mark by which another cluster has reported superseding this node's cluster.
     pub(crate) fn heard(&self) -> Option<Mark> {
         self.lock().heard
     }

@@ -1,4 +1,4 @@
-//! openraft's calls to the other nodes.
+//! Implements openraft's network traits: the outgoing Raft calls to other nodes.
 
 use super::ask_resources::ask_over;
 use super::batching::{COMMIT_WAIT, Follower};
@@ -43,13 +43,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-/// Base of the deadline for a follower's next response to appends, or report that they arrive.
+/// Initial value of the adaptive deadline for a follower's next response on an append stream. A report that bytes are
+/// still arriving counts as a response.
 const STALL: Duration = Duration::from_secs(10);
 
-/// Least base of the other deadlines. A vote may wait for three syncs and a new connection.
+/// Minimum initial value of the adaptive deadlines for calls other than appends. A vote may have to wait for three
+/// syncs and a new connection.
 const RESPONSE: Duration = Duration::from_millis(2_500);
 
-/// Least time for which a newer commit index waits although entries go out that could bring it.
+/// Minimum interval between updates of the commit index sent to a follower, even if requests with entries could carry
+/// an update sooner.
 const COMMIT_EVERY: Duration = Duration::from_millis(5);
 
 type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -66,7 +69,7 @@ pub(crate) struct PeerNetwork {
 }
 
 impl PeerNetwork {
-    /// Creates the network of the node that has this log and this state.
+    /// Creates the network layer for the node that owns `log` and `store`.
     pub(crate) fn new(peers: Peers, log: Log, store: StateStore, timing: &RaftTiming) -> Self {
         Self {
             driver: store.driver(),
@@ -119,7 +122,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     }
 }
 
-/// Connection to one node, for one purpose.
+/// openraft's connection to one peer, for one kind of traffic.
 pub(crate) struct PeerLink {
     peers: Peers,
     driver: Driver,
@@ -134,7 +137,7 @@ pub(crate) struct PeerLink {
     reach: Arc<Reach>,
 }
 
-/// Tracks if a node answers, so that only a change is logged and not every attempt.
+/// True while a peer is unreachable. Ensures that only changes are logged, and not every failed attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Reach(AtomicBool);
 
@@ -151,7 +154,7 @@ impl Reach {
     }
 
     fn found(&self, node_id: u64) {
-        // Read first: this is asked at every answer.
+        // This runs for every response, so do a cheap load before the swap.
         if self.0.load(Ordering::Acquire) && self.0.swap(false, Ordering::AcqRel) {
             tracing::info!(node_id, "a node answers again");
         }
@@ -183,13 +186,14 @@ impl PeerLink {
         self.peers.deadlines.of(self.to.node_id, call, base)
     }
 
-    /// Refuses to let a node that has diverged lead or send its state.
+    /// Fails if this node has diverged, because a diverged node must neither become the leader nor send snapshots.
     fn check_own_state(&self) -> Result<(), RPCError<TypeConfig>> {
         let checked = self.peers.divergence.check(self.peers.identity.node_id());
         checked.map_err(|text| RPCError::Unreachable(Unreachable::from_string(text)))
     }
 
-    /// Refuses to begin an election while another one may still succeed, or other nodes should stand first.
+    /// Fails if this node should not start an election yet, because another election may still succeed or other nodes
+    /// should stand first.
     fn check_turn(&self) -> Result<(), RPCError<TypeConfig>> {
         let liveness = &self.peers.liveness;
         if liveness.awaits_leader() || liveness.delays_candidacy(self.election) {
@@ -199,7 +203,8 @@ impl PeerLink {
         Ok(())
     }
 
-    /// A candidate's call. Every request for a vote passes here, whatever began the election.
+    /// Builds a vote or Pre-Vote request, unless this node has diverged or the peer does not support the feature level.
+    /// Every such request passes through here, whatever started the election.
     fn candidacy<T>(&self, message: T) -> Result<tonic::Request<T>, RPCError<TypeConfig>> {
         self.check_own_state()?;
         let supports = self.peers.levels.check(self.to.node_id);
@@ -212,7 +217,8 @@ impl PeerLink {
         })
     }
 
-    /// Converts an error so that a node which is away, or is another one than expected, is not asked again at once.
+    /// Converts a gRPC status to an openraft error. A peer that is down or is not the expected node yields
+    /// `Unreachable`, so that openraft backs off before retrying.
     fn failed(&self, status: &Status) -> RPCError<TypeConfig> {
         let text = format!(
             "node {} at {}: {}",
@@ -228,7 +234,8 @@ impl PeerLink {
         }
     }
 
-    /// Asks the node which feature levels it supports, and returns the highest unless the cluster is above it.
+    /// Polls the peer for its highest supported feature level, and returns that level. Fails if the level is below the
+    /// cluster's.
     async fn ask_level(
         &self,
         client: &mut PeerServiceClient<Channel>,
@@ -254,7 +261,7 @@ impl PeerLink {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // As long as the requests in flight, which HTTP/2's window bounds.
+        // The channel holds one element per request in flight, so the HTTP/2 window bounds its length.
         let (sent, unanswered) = mpsc::unbounded_channel();
         let Some(first) = input.next().await else {
             return Ok(Box::pin(stream::empty()));
@@ -262,7 +269,8 @@ impl PeerLink {
         self.fence
             .check(first.vote.leader_id)
             .map_err(|lost| RPCError::Unreachable(Unreachable::new(&lost)))?;
-        // Nothing reads the log for this follower from here on. openraft cuts it then, and sends a snapshot.
+        // Failing the stream ends this follower's reads of the log, so that openraft can purge the entries and send a
+        // snapshot instead.
         if self.peers.cut.has(&first) {
             let node_id = self.to.node_id;
             tracing::info!(
@@ -273,7 +281,7 @@ impl PeerLink {
                 format!("node {node_id} lacks entries that are about to be truncated from the log");
             return Err(RPCError::Network(NetworkError::from_string(text)));
         }
-        // All requests of one stream are of one leader in one term.
+        // All requests of one stream come from the same leader in the same term.
         let vote = first.vote.leader_id;
         let mut client = self.client(self.purpose)?;
         let node_id = self.to.node_id;
@@ -299,7 +307,7 @@ impl PeerLink {
                 .take_while(move |request| ready(!cut.has(request) && readable(request).is_ok()))
                 .map(move |request| {
                     let bytes: usize = request.entries.iter().map(entry_bytes).sum();
-                    // Without a session nobody waits for the answer.
+                    // The send fails only if the `AppendSession` is gone, and then nobody waits for the response.
                     let _ = sent.send((Instant::now(), bytes >= LARGE_BYTES));
                     convert::append_to_proto(request, log.last_synced_index().unwrap_or(0))
                 })
@@ -338,7 +346,7 @@ impl PeerLink {
             |session| async move {
                 let mut session = session?;
                 let answer = session.next().await?;
-                // openraft reads nothing after these.
+                // openraft reads no further responses after a transport error or a rejection.
                 let ends = matches!(&answer, Err(_) | Ok(Err(_)));
                 Some((answer, (!ends).then_some(session)))
             },
@@ -350,22 +358,24 @@ fn unsupported(error: Unsupported) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-/// Ends a call's requests when the guard is dropped: hyper goes on sending them after its answers were dropped.
+/// Returns a stream of requests that ends when the returned guard is dropped. Otherwise hyper would keep sending a
+/// call's requests after the response stream was dropped.
 fn until_dropped<S: Stream>(requests: S) -> (impl Stream<Item = S::Item>, DropGuard) {
     let dropped = CancellationToken::new();
     let guard = dropped.clone().drop_guard();
     (requests.take_until(dropped.cancelled_owned()), guard)
 }
 
-/// Brings newer commit indexes late, so that a follower applies several entries at once and gets few requests without any.
-/// openraft takes an answer to a later request for those before it.
+/// Adapter for a stream of append requests that delays updates of the commit index, so that a follower applies several
+/// entries at once and gets few empty requests. Dropping a request is safe because openraft treats the response to a
+/// later request as covering all earlier ones.
 struct LateCommits<S> {
     input: Fuse<S>,
-    /// Time for which a commit index is new enough.
+    /// Minimum interval between updates of the commit index in requests that carry entries.
     every: Duration,
-    /// The index that the follower knows, and until when that is new enough.
+    /// The commit index last sent to the follower, and the time until which that index need not be updated.
     sent: Option<(Option<LogId>, Instant)>,
-    /// A request without entries that brings a newer one, and when it has to go out.
+    /// A held-back request that has no entries and only updates the commit index, and the deadline for sending it.
     later: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
 }
 
@@ -407,8 +417,9 @@ where
         }
     }
 
-    /// What a request with entries says of the commit index: what the follower knows, if that is new enough. Then a
-    /// request without entries follows, unless more entries do.
+    /// Prepares a request that carries entries. If the follower's commit index was updated recently, the request
+    /// repeats that older index, and the new index is held back in an empty request, which is sent unless more entries
+    /// follow first.
     fn with_entries(
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
@@ -431,16 +442,18 @@ where
     }
 }
 
-/// One stream of appends and what came back so far.
+/// The response side of one append stream to a follower.
 struct Session {
     deadline: Deadline,
     process_id: u64,
     answers: Streaming<proto::AppendResponse>,
-    /// When each unanswered request was sent, and true for a large one. They are answered in order.
+    /// For each request in flight, the time of sending and whether the request is large (at least `LARGE_BYTES`).
+    /// Responses arrive in the same order.
     unanswered: mpsc::UnboundedReceiver<(Instant, bool)>,
     follower: Arc<Follower>,
-    /// The leader's log, unless the stream is for heartbeats, and the last index that the follower acknowledged on it.
+    /// The leader's log, used to tell whether the follower lags; `None` on a heartbeat stream.
     log: Option<Log>,
+    /// The last log index that the follower has acknowledged on this stream.
     matched: Option<u64>,
     confirmations: Confirmations,
     liveness: Arc<Liveness>,
@@ -475,8 +488,8 @@ impl Session {
                         .transfer_advanced(self.to.node_id, arrived_bytes);
                 }
                 Ok(answer) => break answer,
-                // An answer to something sent before this wait began is still missing. Or the follower lacks entries
-                // that openraft counts as sent, and sends again only on a new stream.
+                // Time out if a request sent before this wait is still unanswered, or if the follower lacks entries
+                // that openraft counts as sent and would resend only on a new stream.
                 Err(_) if is_due || is_behind => {
                     return Some(Err(RPCError::Timeout(Timeout {
                         action: RPCTypes::AppendEntries,
@@ -491,7 +504,8 @@ impl Session {
         let answer = match answer {
             Ok(Some(answer)) => answer,
             Ok(None) if self.unanswered.is_empty() => return None,
-            // After a clean end openraft would go on reserving the unanswered entries, and never purge them.
+            // The stream ended with requests unanswered. Report an error: after a clean end, openraft would keep those
+            // entries reserved and never purge them.
             Ok(None) => {
                 let text = format!("node {} did not accept entries", self.to.node_id);
                 return Some(Err(RPCError::Network(NetworkError::from_string(text))));
@@ -533,7 +547,8 @@ impl Session {
         })
     }
 
-    /// Notes what the follower acknowledged, and ends the stream if it has lost some of that.
+    /// Records the follower's acknowledgment in its fence (`fence.rs`). Turns a conflict into an error that ends the
+    /// stream if the follower has lost entries that it had acknowledged.
     fn fenced(&self, result: AppendResult<TypeConfig>) -> Appended {
         match &result {
             Ok(Some(LogId { index, .. })) => self.fence.has(self.process_id, self.vote, *index),
@@ -615,7 +630,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             .run(client.pre_vote(request))
             .await
             .map_err(|status| self.failed(&status))?;
-        // An election may have begun meanwhile.
+        // Another node's election may have begun while the call was in flight.
         self.check_turn()?;
         let proto::PreVoteResponse {
             vote,
@@ -638,8 +653,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         self.peers.batching.suspend();
         self.peers.liveness.transfer_begins(&req);
         let mut request = convert::transfer_to_proto(&req);
-        // The successor would wait in vain for entries that this leader cannot replicate. The votes decide whether its
-        // log is long enough.
+        // Commits are stalled, so the successor would wait in vain for entries that this leader cannot replicate. Drop
+        // that requirement; the voters decide whether the successor's log is long enough.
         if self.peers.liveness.commit_wait() >= STALLED_AFTER / 2 {
             request.last_log_id = None;
         }
@@ -672,7 +687,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             snapshot::send(self.store.clone(), snapshot.snapshot, head, self.driver);
         let (parts, _guard) = until_dropped(parts);
         let request = self.request(parts)?;
-        // Not a limit on the whole transfer, only on the time without progress.
+        // An inactivity timeout, not a limit on the whole transfer.
         let silence = option.hard_ttl();
         let mut process_id = 0;
         let call = async {
@@ -684,7 +699,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let node_id = self.to.node_id;
             let opened = opened??;
             process_id = process_of(opened.metadata());
-            // Until the receiver has said which files it has, its progress comes from reading those, and not from the link.
+            // Until the receiver has listed the files that it already holds, its progress counter measures reading
+            // those files, and says nothing about the link.
             let mut before_chunks = u64::MAX;
             let answers = opened.into_inner().inspect(move |answer| match answer {
                 Ok(answer) if answer.held.is_some() => before_chunks = answer.progress,
@@ -694,7 +710,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 }
                 Err(_) => {}
             });
-            // Not before: a node that can't be reached must not hold up this one's next snapshot.
+            // Mark the snapshot as being sent only now that the stream is open, so that an unreachable peer cannot
+            // delay this node's next snapshot.
             let _sending = self.store.sending();
             snapshot::follow(answers, held, silence).await
         };

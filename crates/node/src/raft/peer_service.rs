@@ -1,4 +1,4 @@
-//! Answers calls from the other nodes.
+//! The gRPC service that handles calls from other nodes.
 
 mod append;
 
@@ -41,10 +41,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
-/// Time that the successor in a transfer has to store the leader's entries.
+/// Maximum time that the target of a leadership transfer waits until it has stored the leader's entries.
 const TRANSFER_STORED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Transfers this node's leadership to a node, or to any, and returns the new leader.
+/// Callback that transfers this node's leadership to the given node, or for `None` to any voter, and returns the new
+/// leader's id.
 pub(crate) type HandOver =
     Box<dyn Fn(Option<u64>) -> BoxFuture<'static, Result<u64, Failure>> + Send + Sync>;
 
@@ -62,9 +63,11 @@ pub(crate) struct PeerService {
     public: String,
     resources: Arc<ClusterResources>,
     backups: Option<Arc<BackupStatus>>,
-    /// The last refusal logged: a refused node calls again and again, and a stranger may say something else each time.
+    /// The text of the last refusal that was logged, and a rate limit. Both are needed because a refused node retries
+    /// constantly, and an unknown caller may cause a different text each time.
     refused: std::sync::Mutex<(String, LogThrottle)>,
-    /// For snapshots that were not received: a leader tries again every second, for as long as the disk has no space.
+    /// Rate limit for logging failed snapshot transfers. A leader retries every second for as long as this node's disk
+    /// is full.
     unreceived: Arc<std::sync::Mutex<LogThrottle>>,
 }
 
@@ -101,15 +104,17 @@ impl PeerService {
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
 
-    /// Checks a call that is made only to members.
+    /// Validates a call that peers make only to members, and records that a member has reached this node. Returns the
+    /// caller's name.
     fn check<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
         let from = self.caller(request)?;
         self.resources.was_called();
         Ok(from)
     }
 
-    /// Checks the caller and the addressee. A refusal is logged, since an operator has to act on it: the caller has
-    /// data of another cluster, was set up again, has the wrong certificate, or needs an upgrade.
+    /// Validates a call's cluster, addressee, certificate and feature level, and returns the caller's name. A refusal
+    /// is logged because an operator has to act: the caller has another cluster's data, was set up again, has the wrong
+    /// certificate, or needs an upgrade.
     fn caller<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
         let metadata = request.metadata();
         let remote = request.extensions().get::<Remote>();
@@ -127,8 +132,9 @@ impl PeerService {
         })
     }
 
-    /// Checks a candidate's call. Appends and snapshots come from a leader, which a quorum has checked in this way; for
-    /// them only cluster and addressee are checked, since a node that missed a membership change can't know better.
+    /// Validates a vote or Pre-Vote request, including the candidate's storage id against the membership. Appends and
+    /// snapshots skip that comparison: a quorum has already checked their sender, and this node may have missed a
+    /// membership change.
     fn candidate<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
         let from = self.check(request)?;
         self.forwarder.peers.histories.check(from)?;
@@ -147,8 +153,9 @@ impl PeerService {
         self.raft.server_metrics().borrow_watched().vote
     }
 
-    /// Receives a snapshot and installs it, even if the sender leaves before the end: only one is received at a time,
-    /// and the next one must not disturb an installation.
+    /// Receives and installs a snapshot, and returns the channel of responses. A separate task does the work, so that
+    /// an installation finishes even if the sender disconnects: only one snapshot is received at a time, and the next
+    /// transfer must not disturb the installation.
     async fn receive(
         &self,
         (from, process_id): (NodeName, u64),
@@ -174,7 +181,7 @@ impl PeerService {
             }
             let log_index = meta.last_log_id.map(|id| id.index);
             tracing::info!(log_index, "received a snapshot");
-            // A snapshot does not show which entries it replaces.
+            // A snapshot does not show which entries it replaces, so always assume that it may truncate the log.
             let ids = meta.last_log_id.as_slice();
             check_leader(&peers, &raft, (from, process_id), vote, ids, true).await?;
             let members = &meta.last_membership;
@@ -239,7 +246,8 @@ impl proto::peer_service_server::PeerService for PeerService {
         let process_id = process_of(request.metadata());
         let request = convert::vote_request(request.into_inner(), self.own_vote())?;
         check_vote(from, &request.vote)?;
-        // A candidate saves its vote for itself before it asks for others.
+        // A candidate saves its own vote before requesting votes, so the request proves that this vote is on the
+        // candidate's disk.
         let fence = self.fences.of(from.node_id, from.storage_id);
         fence.has(process_id, request.vote.leader_id, 0);
         let answer = self.raft.vote(request).await.map_err(stopped)?;
@@ -305,7 +313,8 @@ impl proto::peer_service_server::PeerService for PeerService {
         }
         let liveness = &self.forwarder.peers.liveness;
         liveness.transfer_begins(&request);
-        // openraft waits only for one election time-out until the successor has stored the leader's entries.
+        // openraft waits only one election timeout for the successor to store the leader's entries, so retry for
+        // longer.
         let retry_until = tokio::time::Instant::now() + TRANSFER_STORED_WITHIN;
         let answer = loop {
             match self
@@ -472,7 +481,8 @@ impl proto::peer_service_server::PeerService for PeerService {
         let from = self.caller(&request)?;
         let histories = &self.forwarder.peers.histories;
         let history = request.into_inner().history;
-        // A version that compares histories also calls nodes that are not members.
+        // Only a poll without a history proves that the caller regards this node as a member. Versions that send a
+        // history also poll non-members.
         if history.is_none() {
             self.resources.was_called();
         }

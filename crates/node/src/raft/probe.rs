@@ -1,4 +1,4 @@
-//! Sends a probe to another node.
+//! Sends a liveness probe to another node.
 
 use super::calls::{Peers, Purpose};
 use super::deadlines::Call;
@@ -9,7 +9,8 @@ use ordo_storage::Member;
 use ordo_wire::internal::v1::{ProbeRequest, ProbeResponse};
 use tonic::{Code, Status};
 
-/// Not zeros, which a tunnel might compress into a small packet.
+/// Pseudo-random padding for large probes. Zeros would not do, because a tunnel might compress them into a small
+/// packet.
 static PADDING: [u8; LARGE_BYTES] = {
     let mut padding = [0; LARGE_BYTES];
     let mut at = 0;
@@ -22,7 +23,8 @@ static PADDING: [u8; LARGE_BYTES] = {
     padding
 };
 
-/// The member's account of itself; `None` from a version without probes.
+/// Sends a small or large probe to a member, and returns the member's health report, or `None` if the member's version
+/// does not implement probes.
 pub(crate) async fn probe(
     peers: &Peers,
     node_id: u64,

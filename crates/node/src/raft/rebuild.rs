@@ -1,4 +1,4 @@
-//! Gives a node the record of its rebuild.
+//! The peer call with which the leader sends a node the record of that node's rebuild.
 
 use super::calls::{CALL_TIMEOUT, Peers, Purpose};
 use super::convert;
@@ -10,7 +10,8 @@ use openraft::async_runtime::WatchReceiver;
 use ordo_wire::internal::v1 as proto;
 use tonic::Status;
 
-/// The leader's side. Only the storage that the record names accepts it.
+/// Sends a rebuild record from the leader to the node being rebuilt. The node accepts the call only if it still has the
+/// storage id in the record.
 pub(crate) async fn send_rebuild_record(
     peers: &Peers,
     node_id: u64,
@@ -29,8 +30,8 @@ pub(crate) async fn send_rebuild_record(
         .map(drop)
 }
 
-/// The side of the node that is rebuilt. It cannot require that the caller is its leader: once it is out of the
-/// membership, it learns of no new one.
+/// Validates and stores a rebuild record on the node being rebuilt. Any known member may send the record, not just the
+/// known leader, because a node that was removed from the membership no longer learns of new leaders.
 pub(super) fn accept(
     raft: &Raft,
     peers: &Peers,

@@ -1,4 +1,4 @@
-//! Asks the other nodes, at the start, which log position they remember of this one: see `fence.rs`.
+//! Asks the peers at startup which log position they remember for this node, to detect a reverted disk: see `fence.rs`.
 
 use super::calls::{Peers, Purpose};
 use super::deadlines::within;
@@ -10,18 +10,20 @@ use ordo_wire::internal::v1 as proto;
 use std::time::Duration;
 use tonic::Status;
 
-/// Time that another node has to answer. One that is away can't warn, and doesn't keep this node from starting: after a
-/// power loss the first node that is back would otherwise wait for the others for ever. The polls go on asking.
+/// Timeout for a peer's response during the startup checks. A silent peer does not keep this node from starting,
+/// because after a power loss the first node to return would otherwise wait forever. The regular polls repeat the
+/// checks.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// The highest log position that another member remembers of this node, and that member's number. Asked before this
-/// node answers anyone, so that nothing in it dates from after the start.
+/// Asks all other members for the log position that they remember for this node. Returns the highest position, with the
+/// id of the member that reported it. Must be called before this node serves peers, so that no position dates from
+/// after the start.
 pub(crate) async fn recall(
     peers: &Peers,
     membership: &StoredMembership,
 ) -> Option<(u64, LogPosition)> {
     let own = peers.identity.node_id();
-    // A node without a cluster has shown nothing to anyone.
+    // A node that belongs to no cluster has acknowledged nothing, so there is nothing to ask.
     peers.identity.cluster_id()?;
     let others = membership.nodes().filter(|(node_id, _)| **node_id != own);
     let answers = others.map(|(node_id, member)| async move {

@@ -1,4 +1,4 @@
-//! Snapshots between nodes: the files of a directory, in checksummed chunks.
+//! Transfers a snapshot, which is a directory of files, between nodes in checksummed chunks.
 //!
 //! ```text
 //! sender    head, manifest, resume ──►          receiver reads what it has of the manifest's files
@@ -6,10 +6,10 @@
 //!           what is missing, end   ──►
 //!                                  ◄── progress, …, vote: installed
 //! ```
-//! A transfer has no time limit as a whole, only one for the time without progress: the receiver reports progress as
-//! long as it makes any, through the last step of the installation. An interrupted transfer resumes where it stopped.
+//! A transfer has no overall time limit, only an inactivity timeout: the receiver keeps reporting its progress until
+//! the installation ends. An interrupted transfer resumes where it stopped.
 //!
-//! Files are read and written by threads of their own, so that a big snapshot doesn't hold up the log.
+//! Files are read and written on dedicated threads, so that a large snapshot does not delay the log.
 
 #[cfg(test)]
 mod tests;
@@ -28,21 +28,23 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// Size of one chunk in bytes: even on a slow line, one arrives before the connection is probed (`KEEP_ALIVE`).
+/// Size of a snapshot chunk in bytes. Small enough that, even on a slow link, a chunk arrives before the connection's
+/// keep-alive check.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Chunks read ahead, or received and not yet written.
+/// Maximum number of chunks that the sender prefetches, and that the receiver buffers before writing.
 const CHUNKS_AHEAD: usize = 16;
-/// Interval between two progress reports. Shorter than the silence after which a connection is probed: the probe would
-/// wait behind the chunks that are on their way.
+/// Interval between the receiver's progress reports. Shorter than the idle time after which a connection is pinged,
+/// because a ping would queue behind the chunks in flight.
 const TELL_EVERY: Duration = Duration::from_millis(500);
-/// Most answers that may wait to be sent.
+/// Capacity of the receiver's queue of responses to the snapshot's sender.
 pub(crate) const ANSWERS_WAITING: usize = 4;
 
-/// Channel for a receiver's answers.
+/// Channel on which the receiver of a snapshot queues its responses.
 pub(crate) type Answers = mpsc::Sender<Result<InstallSnapshotResponse, Status>>;
 
-/// Starts sending a snapshot of `store`. Returns its parts, and the channel on which to pass on which files the
-/// receiver has. When a file can't be read the parts end early, and the receiver refuses them.
+/// Starts reading the snapshot in `directory` for sending. Returns the stream of parts, and a channel on which the
+/// caller must pass the list of files that the receiver already holds. If a file cannot be read, the stream ends early
+/// and the receiver rejects the snapshot.
 pub(crate) fn send(
     store: StateStore,
     directory: SnapshotDirectory,
@@ -59,12 +61,13 @@ pub(crate) fn send(
         let directory_name = directory.path.display();
         match sending.run(&directory, head).await {
             Ok(()) => {}
-            // A newer snapshot may have taken its place; openraft tries again.
+            // A newer snapshot may have replaced this one on disk. openraft retries.
             Err(SendError::Store(error)) => {
                 tracing::warn!(%error, folder = %directory_name, "the snapshot was not sent completely");
                 store.snapshot_unreadable(&error);
             }
-            // The caller that waits for the answer reports the cause, and openraft tries again every few seconds.
+            // Log only at debug level: the caller that reads the responses reports the cause, and openraft retries
+            // every few seconds.
             Err(error @ SendError::GivenUp) => {
                 tracing::debug!(%error, folder = %directory_name, "the snapshot was not sent completely");
             }
@@ -73,7 +76,8 @@ pub(crate) fn send(
     (ReceiverStream::new(receiver), tell_held)
 }
 
-/// Reads the receiver's answers until the snapshot is installed there. `silence` is the longest time without one.
+/// Reads the receiver's responses until the snapshot is installed, and returns the receiver's vote. Passes the list of
+/// files that the receiver already holds to `held`. Fails if no response arrives for `silence`.
 pub(crate) async fn follow(
     mut answers: impl Stream<Item = Result<InstallSnapshotResponse, Status>> + Unpin,
     held: oneshot::Sender<Vec<SnapshotHeld>>,
@@ -92,7 +96,8 @@ pub(crate) async fn follow(
             let files = files.files.into_iter();
             let files =
                 files.map(|proto::SnapshotHeldFile { file, bytes }| SnapshotHeld { file, bytes });
-            // The channel is closed when a file could not be read; the receiver notices, and answers with an error.
+            // The channel is closed if the sending task could not read a file. The receiver then responds with an
+            // error.
             let _ = held.send(files.collect());
         }
         if let Some(vote) = answer.vote {
@@ -101,7 +106,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// The error for a transfer that made no progress for too long.
+/// Returns the error for a transfer in which `who` ("sender" or "receiver") made no progress for `silence`.
 pub(crate) fn silent(who: &str, silence: Duration) -> Status {
     let seconds = silence.as_secs_f64();
     Status::deadline_exceeded(format!(
@@ -169,8 +174,9 @@ impl Sending {
     }
 }
 
-/// Receives a snapshot, after its head, and installs it. Sends progress reports to `answers`, and the result at the
-/// end. `silence` is the longest time that the sender may be silent while there is nothing to write.
+/// Receives the parts of a snapshot that follow the header, and passes the snapshot to `install`. Sends progress
+/// reports and then the result to `answers`. Fails if the sender is silent for `silence` while this node makes no
+/// progress either.
 pub(crate) async fn receive<P, I>(
     store: StateStore,
     parts: P,
@@ -198,7 +204,7 @@ pub(crate) async fn receive<P, I>(
                     vote: Some(vote),
                     ..InstallSnapshotResponse::default()
                 });
-                // If the sender has left, it will send again, or another one will.
+                // If the sender has disconnected, the result can be dropped: that leader or the next will retry.
                 let _ = to_sender.send(answer).await;
                 return;
             }
@@ -206,7 +212,7 @@ pub(crate) async fn receive<P, I>(
         }
         let progress = store.snapshot_progress();
         if progress != std::mem::replace(&mut last, progress) {
-            // A full channel shows progress as well.
+            // If the channel is full, the queued reports already show progress.
             let _ = to_sender.try_send(Ok(InstallSnapshotResponse {
                 progress,
                 ..InstallSnapshotResponse::default()
@@ -215,7 +221,7 @@ pub(crate) async fn receive<P, I>(
     }
 }
 
-/// Receives parts until the snapshot is complete and on the disk.
+/// Receives parts until the snapshot is complete and written to disk.
 async fn take<P>(
     store: &StateStore,
     mut parts: P,
@@ -229,13 +235,13 @@ where
     let (finished, done) = oneshot::channel();
     let writing = store.clone();
     store.driver().spawn("snapshot-receive", async move {
-        // Nobody waits any more if the sender has left.
+        // The result has no reader if the sender has disconnected.
         let _ = finished.send(write(&writing, receiver, answers).await);
     });
     loop {
         let part = tokio::select! {
             biased;
-            // No more parts are wanted; `done` has the reason.
+            // The writer has stopped early; `done` delivers its error.
             () = sender.closed() => break,
             part = next_part(store, &mut parts, silence) => part?,
         };
@@ -271,14 +277,15 @@ where
         let before = store.snapshot_progress();
         match timeout(silence, parts.next()).await {
             Ok(message) => return Ok(message.transpose()?.and_then(|message| message.part)),
-            // The sender is waiting for work done here.
+            // This node is still making progress, so the sender is silent only because it is waiting for this node.
             Err(_) if store.snapshot_progress() != before => {}
             Err(_) => return Err(silent("sender", silence)),
         }
     }
 }
 
-/// A snapshot after its last part, before it is finished.
+/// A received snapshot whose parts are all written, with the sender's totals of files and bytes, which are not verified
+/// yet.
 struct Written {
     receiver: SnapshotReceiver,
     files: u64,
@@ -318,7 +325,7 @@ async fn write(
                     progress: store.snapshot_progress(),
                     ..InstallSnapshotResponse::default()
                 };
-                // A sender that has left is noticed where its parts are read.
+                // A disconnected sender is detected by the loop that reads the parts.
                 let _ = answers.send(Ok(answer)).await;
             }
             Part::Chunk(proto::SnapshotChunk {

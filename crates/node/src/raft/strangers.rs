@@ -1,8 +1,8 @@
-//! Compares histories with nodes of this cluster that this node's membership does not name.
+//! Compares log histories with *strangers*: nodes that have this cluster's id but are not in this node's membership.
 //!
-//! A copy of node 1's disk from the time when it was the only voter is a quorum by itself, and has no member to ask. Once
-//! node 1 was removed or replaced, no member calls it either. Both sides therefore look at who is at the addresses that
-//! they know, which include those of `[[peers]]` and of former members.
+//! A copy of node 1's disk from the time when node 1 was the only voter forms a quorum alone, and has no other member
+//! to poll. Once node 1 has been removed or replaced, no member polls that copy either. Both sides therefore identify
+//! the nodes at all addresses that they know, including those in `[[peers]]` and those of former members.
 
 use super::ask_resources::exchange;
 use super::calls::{Peers, Purpose, identify};
@@ -13,11 +13,12 @@ use futures_util::future::join_all;
 use ordo_storage::{Member, StoredMembership};
 use std::collections::BTreeSet;
 
-/// The nodes that were found, by their ids.
+/// The node ids and addresses of nodes that have this cluster's id but are not in this node's membership.
 pub(crate) struct Strangers(Vec<(u64, Member)>);
 
 impl Strangers {
-    /// Looks at all addresses but this node's, and those of the members for which `answers` is true.
+    /// Searches for strangers at the addresses of configured peers, former members and current members. Skips this
+    /// node, and the members for which `answers` is true because they respond to polls.
     pub(crate) async fn find(
         peers: &Peers,
         members: &StoredMembership,
@@ -35,7 +36,7 @@ impl Strangers {
         }
         places.retain(|(node_id, _)| **node_id != peers.identity.node_id());
         let looks = places.into_iter().map(|(node_id, address)| async move {
-            // A node that has no membership yet knows nobody.
+            // A node that is not in its own membership yet would take every peer for a stranger, so skip the search.
             members.get_node(&peers.identity.node_id())?;
             let found = within(
                 ANSWER_WITHIN,
@@ -56,7 +57,8 @@ impl Strangers {
         Self(join_all(looks).await.into_iter().flatten().collect())
     }
 
-    /// Exchanges accounts with each. Returns the index of the latest membership that one of the same history has applied.
+    /// Exchanges history reports with each stranger. Returns the log index of the newest membership that a stranger
+    /// without a conflicting log has applied.
     pub(crate) async fn compare(&self, peers: &Peers) -> Option<u64> {
         let exchanges = self.0.iter().map(|(node_id, node)| async move {
             let name = NodeName::of_member(*node_id, node);

@@ -1,9 +1,9 @@
 //! Starts an election early when the leader's process dies, which followers notice because its connections close.
 //!
-//! Followers normally wait for the leader's lease to expire, and then for an election time-out. Here they wait only for
+//! Followers normally wait for the leader's lease to expire, and then for an election timeout. Here they wait only for
 //! the lease, and then stand one after another so that they do not split the vote.
 //!
-//! For example, with election time-outs of 500 to 1,000 ms, the lease is 1,000 ms and candidacies are 500 / 4 = 125 ms
+//! For example, with election timeouts of 500 to 1,000 ms, the lease is 1,000 ms and candidacies are 500 / 4 = 125 ms
 //! apart. When the append streams of leader 1 close, node 2 stands after 1,010 ms (the lease plus `MARGIN`). Node 3
 //! stands after 1,135 ms, but only if it still regards node 1 as the leader.
 
@@ -17,21 +17,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Least time between the candidacies of two followers: the first one should win, and not share the votes.
+/// Minimum time between the candidacies of two followers, so that the first can win without a split vote.
 const APART_MIN: Duration = Duration::from_millis(100);
 /// Extra wait after the lease, because other followers may have received the leader's last message slightly later.
 const MARGIN: Duration = Duration::from_millis(10);
 
-/// Stands for election after a leader's death.
+/// Makes this node stand for election early when the leader appears to have died.
 #[derive(Clone)]
 pub(crate) struct Succession {
     raft: Raft,
-    /// Number of candidacies that were planned. Only the last one counts.
+    /// Counts the scheduled candidacies. A scheduled candidacy runs only if no later one has incremented the counter.
     planned: Arc<AtomicU64>,
     liveness: Arc<Liveness>,
 }
 
-/// Guard for an incoming stream of appends. Dropping it schedules a candidacy, because the leader may have died.
+/// Guard for an incoming append stream. Dropping the guard schedules a candidacy, because the leader may have died.
 pub(crate) struct AppendsFrom {
     succession: Succession,
     node_id: u64,
@@ -61,7 +61,7 @@ impl Succession {
     /// also applies when the leader's connections have not closed.
     ///
     /// For example, leader 1 of three nodes fails when node 3 has index 100, but node 2, which gets its entries in
-    /// delayed batches (`batching.rs`), has only 90. Node 2 asks first and cannot win, so node 3 stands at once.
+    /// delayed batches (`batching.rs`), has only 90. Node 2 asks first and cannot win, so node 3 stands immediately.
     pub(crate) fn asked_by(&self, candidate: u64, last: Option<LogId>) {
         let is_silent = self.liveness.unled_for() >= self.lease();
         let leader = self.raft.server_metrics().borrow_watched().current_leader;
@@ -75,10 +75,11 @@ impl Succession {
     }
 
     /// Schedules a candidacy, and cancels any earlier one. This node waits for `wait`, plus one interval for each voter
-    /// that stands before it. `outranked` names a voter that is not counted because its log is behind this node's.
+    /// that is ahead in the order of candidates. `outranked` names a voter that is not counted because its log is
+    /// behind this node's.
     ///
     /// A false alarm does not depose a live leader: the election begins with a Pre-Vote, which each node refuses while
-    /// it still receives the leader's messages.
+    /// still receiving the leader's messages.
     fn stand_after(&self, leader: u64, wait: Duration, outranked: Option<u64>) {
         // While the node shuts down, a stream may be dropped outside the Tokio runtime.
         let (Some(place), Ok(runtime)) =
@@ -86,7 +87,8 @@ impl Succession {
         else {
             return;
         };
-        // Not earlier: the late end of a former leader's stream must not cancel the candidacy after the current one.
+        // Increment only after the check above, so that the late end of a former leader's stream does not cancel a
+        // candidacy scheduled after the current leader's death.
         let planned = self.planned.fetch_add(1, Ordering::AcqRel) + 1;
         let apart = APART_MIN.max(Duration::from_millis(
             self.raft.config().election_timeout_min / 4,
@@ -94,13 +96,13 @@ impl Succession {
         let this = self.clone();
         runtime.spawn(async move {
             tokio::time::sleep(wait + apart * place).await;
-            // The candidacy is dropped if a newer call has canceled it, if this node no longer regards `leader` as the
-            // leader, or if elections are turned off.
+            // Skip the candidacy if a newer call has canceled it, if this node no longer regards `leader` as the
+            // leader, or if elections are disabled.
             if this.planned.load(Ordering::Acquire) == planned
                 && this.place_behind(leader, None).is_some()
                 && may_stand(&this.raft)
             {
-                // Fails only if consensus has stopped.
+                // Fails only if Raft has stopped.
                 let _ = this.raft.trigger().elect(true).await;
             }
         });
@@ -120,7 +122,8 @@ impl Succession {
         (metrics.current_leader == Some(leader)).then(|| u32::try_from(place).unwrap_or(u32::MAX))
     }
 
-    /// Time after a leader's last request in which a node votes for no other.
+    /// Returns the leader lease: the time after a leader's last request during which a follower votes for no other
+    /// node.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }

@@ -1,4 +1,4 @@
-//! The background work of access control.
+//! Background tasks for access control.
 
 use crate::config::AccessMode;
 use crate::context::Context;
@@ -16,22 +16,26 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_millis(400);
-/// Least interval between confirmations while they succeed and no caller waits for one. Each costs the leader a round
-/// of heartbeats.
+/// Minimum interval between confirmations that this node's tokens and role grants are current, as long as they succeed
+/// and no caller is waiting. Each confirmation costs the leader a round of heartbeats.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
-/// Time that a follower has to apply what the leader has. After that the confirmation would be of no use.
+/// Timeout for this node to apply the log up to the index that the leader confirmed. A later confirmation would be too
+/// old to be useful.
 const APPLIED_WITHIN: Duration = Duration::from_secs(4);
-/// Least time between two flushes for changed tokens and grants.
+/// Minimum interval between state flushes caused by changed tokens or role grants.
 const FLUSH_EVERY: Duration = Duration::from_secs(5);
-/// Audit rows about denials that are kept while there is no leader.
+/// Number of buffered audit rows about denied calls at which no more are collected. Rows pile up while there is no
+/// leader.
 const UNSENT_ROWS_MAX: usize = 100;
 
-/// Returns false for a simulated node without access control, which has no data directory to look into either.
+/// Returns whether the access control tasks must run. False only for a simulated node with access control off, which
+/// also has no data directory to check for recovery requests.
 pub(super) fn is_needed(context: &Context) -> bool {
     context.gate.mode != AccessMode::Off || context.store.driver() == Driver::Threads
 }
 
-/// Runs until `stop` is cancelled. The loops are independent, so that none waits for another's timeout.
+/// Runs the access control loops until `stop` is canceled. The loops run concurrently, so that a timeout in one delays
+/// no other.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let context = &context;
     let enforcing = async {
@@ -55,8 +59,9 @@ async fn recheck(context: &Context) {
     }
 }
 
-/// Keeps confirming that this node has missed no revocation. Heartbeats would not show that: they may come from a leader
-/// without a quorum, and a node may be far behind.
+/// Repeatedly confirms that this node has missed no revocation, by applying the log up to an index confirmed by the
+/// leader. Heartbeats would not prove that: they may come from a leader without a quorum, and this node may be far
+/// behind.
 async fn confirm(context: &Context) {
     loop {
         let asked = Instant::now();
@@ -79,14 +84,14 @@ async fn confirm(context: &Context) {
     }
 }
 
-/// Flushes the state when tokens or grants have changed. A node that restarts without a quorum applies nothing beyond
-/// its last flush, and must still know who may ask for its status.
+/// Flushes the state whenever tokens or role grants have changed. A node that restarts without a quorum applies nothing
+/// beyond its last flush, and must still know who may ask for its status.
 async fn flush(context: &Context) {
     let mut flushed = context.gate.access();
     loop {
         context.tick(TICK).await;
         let access = context.gate.access();
-        // A failure of storage stops the node by itself.
+        // A failed save needs no handling here, because a storage failure stops the node.
         if !Arc::ptr_eq(&access, &flushed) && context.machine.save().await.is_ok() {
             flushed = access;
             sleep(FLUSH_EVERY).await;
@@ -94,14 +99,15 @@ async fn flush(context: &Context) {
     }
 }
 
-/// Commits what this node has for the log: the first admins, summaries of denials, and a request for recovery.
+/// Periodically commits this node's pending access control commands: the initial admins from the configuration, audit
+/// rows that summarize denied calls, and a request for a recovery token.
 async fn submit(context: &Context) {
     let mut rows = Vec::new();
     let mut throttle = LogThrottle::default();
     loop {
         context.tick(TICK).await;
         if let (Some(_), Some(command)) = (context.proposer.run(), first_admins(context)) {
-            // It is proposed again for as long as it is due.
+            // A failure can be ignored, because the next tick proposes the command again until the state has an admin.
             let _ = timeout(APPLIED_WITHIN, context.proposer.propose_one(command)).await;
         }
         if rows.len() < UNSENT_ROWS_MAX {
@@ -152,7 +158,8 @@ async fn recover(context: &Context) -> Result<(), String> {
             "tokens need feature level 3; until then the configured admin is valid".to_owned(),
         );
     }
-    // The request is done once this node knows the token, so that it can be used here at once.
+    // Remove the request file only once this node has applied the token, so that the operator can use the token on this
+    // node immediately.
     if gate.access().token_with(&request.hash).is_some() {
         tracing::warn!(
             identity = request.identity,

@@ -1,4 +1,5 @@
-//! Samples the cluster's activity and the messages that wait, on every node.
+//! Periodically samples the cluster's throughput and the numbers of waiting messages. Runs on every node, so that a new
+//! leader has the history.
 
 use crate::context::Context;
 use crate::leader::LeaderView;
@@ -9,16 +10,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Time between two checks while this node is not up to date.
+/// Pause between checks while this node has no leader or is catching up, and so takes no samples.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// Runs until `closing` is cancelled.
+/// Samples the activity until `closing` is canceled.
 pub(super) async fn run(context: Arc<Context>, closing: CancellationToken) {
     closing.run_until_cancelled(sample(&context)).await;
 }
 
-/// A node that catches up applies old entries in a burst, so only an interval at both ends of which it was up to date gives
-/// a sample. Returns when the machine has stopped.
+/// Takes samples until the state machine stops. An interval yields a sample only if this node was up to date at both
+/// ends, because a node that is catching up applies old entries in a burst.
 async fn sample(context: &Context) -> Option<()> {
     let mut earlier: Option<Reading> = None;
     let mut applied_before = None;
@@ -32,7 +33,8 @@ async fn sample(context: &Context) -> Option<()> {
             (reading, view.applied_index, Duration::from_millis(lag_ms))
         };
         let (reading, applied, lag) = context.ask(read).await?;
-        // The last entry of an idle cluster is old too.
+        // In an idle cluster the last applied entry is old too, so a large lag alone does not mean that this node is
+        // behind.
         let is_idle = applied_before.replace(applied) == Some(applied);
         if !has_leader(context) || !(is_idle || lag < 2 * SAMPLE_EVERY) {
             earlier = None;

@@ -1,4 +1,5 @@
-//! Keeps this node's own part of [`Checks`](crate::checks::Checks) up to date.
+//! Keeps this node's own results in [`Checks`](crate::checks::Checks) up to date: its settings, and whether it could
+//! restart with the files now on disk.
 
 use crate::checks::settings::{self, Circumstances};
 use crate::checks::startup::{Checked, Running};
@@ -19,18 +20,19 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Interval between two looks at the files' metadata.
+/// Interval at which the metadata of the configuration, TLS and identity files is polled for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Interval between two checks while nothing changes, since certificates expire and ports are taken. A check loads
-/// keys and the system's CAs, which is too costly for every second.
+/// Interval between checks that the node could restart, while no file changes. The result can still change, because
+/// certificates expire and ports get taken. A check loads keys and the system's CAs, which is too costly to do every
+/// second.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
-/// The same while the node would not start.
+/// Interval between checks that the node could restart, while the last check has failed.
 const CHECK_AGAIN: Duration = Duration::from_secs(3);
 
-/// A file's inode, length and time of its last change; `None` if it is missing.
+/// Detects changes to a file: its inode, length, and ctime in seconds and nanoseconds. `None` if the file is missing.
 type Version = Option<(u64, u64, i64, i64)>;
 
-/// What the last check was based on.
+/// The time, inputs and result of the last check that the node could restart.
 #[derive(Default)]
 struct Last {
     at: Option<Instant>,
@@ -40,7 +42,7 @@ struct Last {
     checked: Checked,
 }
 
-/// Runs until `stop` is cancelled.
+/// Runs the checks until `stop` is canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let both = join(watch_files(&context), watch_log_time(&context));
     stop.run_until_cancelled(both).await;
@@ -51,7 +53,7 @@ async fn watch_files(context: &Arc<Context>) {
     loop {
         let shared = Arc::clone(context);
         let look = move || (last.update(&shared), last);
-        // It fails only while the runtime shuts down.
+        // `spawn_blocking` fails only while the runtime shuts down.
         let Ok((settings, updated)) = tokio::task::spawn_blocking(look).await else {
             return;
         };
@@ -74,7 +76,8 @@ async fn watch_files(context: &Arc<Context>) {
     }
 }
 
-/// Below feature level 4, apply keeps the latest time that any leader's clock has shown.
+/// Reports when the state's wall time is ahead of this leader's clock. Needed only below feature level 4, where apply
+/// keeps the latest time that any leader's clock has shown, even if that clock was wrong.
 async fn watch_log_time(context: &Context) {
     while context.peers.levels.cluster.get() < FeatureLevel::V4 {
         let ahead = |view: LeaderView<'_>| view.state.wall_time().0.checked_sub(view.wall_time.0);
@@ -90,7 +93,8 @@ async fn watch_log_time(context: &Context) {
 }
 
 impl Last {
-    /// Checks again if anything has changed, or if that is due, and then returns this node's settings. It blocks.
+    /// Repeats the restart check if an input has changed or the interval has passed, and then returns the settings that
+    /// are compared between nodes. Returns `None` if no check was needed. Does blocking I/O.
     fn update(&mut self, context: &Context) -> Option<Vec<SharedSetting>> {
         let config = &*context.config;
         let gate = &context.gate;

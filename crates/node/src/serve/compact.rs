@@ -1,7 +1,7 @@
-//! Keeps the log below its limit in bytes: openraft only counts entries, which can be large. Also truncates it when its
-//! disk space is needed, or the node is quiet.
+//! Keeps the Raft log below its size limit in bytes, because openraft only counts entries, which can be large. Also
+//! purges the log when disk space is needed or the node is nearly idle.
 //!
-//! Entries that are retained for the archive are not purged, and do not count towards the limit.
+//! Entries that are retained for the backup archive are not purged, and do not count toward the limit.
 
 use crate::backup_status::Retained;
 use crate::context::Context;
@@ -12,20 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Interval between two looks at the log.
+/// Interval between checks of the log's size.
 const EVERY: Duration = Duration::from_millis(500);
-/// How many times longer than it should be the log may get while a snapshot is being sent.
+/// Factor by which the log may exceed `raft.log_bytes` while a snapshot is being sent.
 const LONGER_WHILE_SENDING: u64 = 2;
-/// The same while a follower still reads what is to be cut. More than the other, so that one that has just got a
-/// snapshot can catch up on what was written meanwhile.
+/// Factor by which the log may exceed `raft.log_bytes` while a follower is still reading the entries to be purged.
+/// Larger than `LONGER_WHILE_SENDING`, so that a follower that has just received a snapshot can catch up on the entries
+/// written meanwhile.
 const LONGER_WHILE_READ: u64 = 3;
-/// Attempts to cut the log that a follower may hold up while the disk is short.
+/// Maximum number of purge attempts that a slow follower may block while disk space is short.
 const HELD_UP_MAX: u32 = 20;
 
-/// Takes a snapshot when the log is longer than it should be, and cuts the log there, until `stop` is cancelled.
+/// Takes a snapshot and purges the log up to that snapshot whenever the log is too large. Runs until `stop` is
+/// canceled.
 ///
-/// A leader does not cut what a follower still reads. One that is slower than the load would never get through, so in
-/// the end it gets a snapshot in place of the entries.
+/// A leader does not purge entries that a follower is still reading. A follower that is slower than the load would
+/// block the purge forever, so that follower eventually gets a snapshot instead of the entries.
 pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationToken) {
     let raft = &context.raft;
     let peers = &context.peers;
@@ -44,7 +46,7 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
         let retained_bytes = retained.map_or(0, |retained| retained.bytes);
         let bytes = log.bytes_on_disk().saturating_sub(retained_bytes);
         let is_beyond = |times| bytes > log_bytes.saturating_mul(times);
-        // The log has changed since the measurement if it was just truncated.
+        // Refresh the log's figure, because the last disk measurement is stale if the log was just purged.
         let space = context
             .resources
             .disk
@@ -89,7 +91,7 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
         }
         let done = match next(snapshot, applied, purged, asked_at, is_urgent) {
             Step::Wait => Ok(()),
-            // A flush that fails would stop the node.
+            // Skip the snapshot if the disk has no room for the flush, because a failed flush would stop the node.
             Step::Snapshot if !can_flush => Ok(()),
             Step::Snapshot => {
                 asked_at = snapshot.or(Some(0));
@@ -105,32 +107,35 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
                 } else {
                     asked_at = None;
                 }
-                // As far as the newest snapshot reaches. An index that was named before is ignored, though a follower
-                // may have held it up then.
+                // Pass `limit`, which openraft caps at the newest snapshot. openraft would ignore an index that was
+                // already requested, even if a follower blocked that purge.
                 raft.trigger().purge_log(limit).await
             }
         };
-        // Consensus has stopped, which is reported elsewhere.
+        // Raft has stopped, which `watch_raft` reports.
         if done.is_err() {
             return;
         }
     }
 }
 
-/// The part of the log that is kept for the archive; `None` without an archive, or if it is more than may be kept.
+/// Returns the part of the log that is retained until it is in the backup archive. Returns `None` without an archive,
+/// or if that part has outgrown its limit.
 pub(super) fn retained(context: &Context, log: &Log) -> Option<Retained> {
     let space = context.resources.disk.latest().map(|(space, _)| space);
     context.backups.as_ref()?.retained(log, space.as_ref())
 }
 
-/// The last index that the archive allows to be purged.
+/// Returns the last log index that may be purged without losing entries retained for the archive, or `None` if nothing
+/// may be purged.
 pub(super) fn purge_limit(retained: Option<Retained>) -> Option<u64> {
     retained.map_or(Some(u64::MAX), |retained| {
         retained.first_index.checked_sub(1)
     })
 }
 
-/// The index through which openraft would purge after a snapshot, but no further than `limit`.
+/// Returns the index through which openraft's automatic purge would go after a snapshot, capped at `limit`. Returns
+/// `None` if fewer than `PURGE_ENTRIES_MIN` entries would be purged.
 fn routine_purge(
     snapshot: Option<u64>,
     keep_entries: u64,
@@ -149,8 +154,9 @@ enum Step {
     Purge(u64),
 }
 
-/// The next step to shorten a log that is too long. `asked_at` is the last snapshot's index when a new one was
-/// requested. If the cut `is_urgent` it is made at a new snapshot, whoever reads there.
+/// Chooses the next step to shorten an oversized log. `asked_at` is the index that the newest snapshot had when a new
+/// one was requested. If `is_urgent`, the log is purged up to a fresh snapshot, even if a follower is still reading
+/// those entries.
 fn next(
     snapshot: Option<u64>,
     applied: Option<u64>,
@@ -160,11 +166,13 @@ fn next(
 ) -> Step {
     let is_new = applied <= snapshot || asked_at.is_some_and(|asked_at| snapshot > Some(asked_at));
     match snapshot {
-        // A newer snapshot would only move the cut away from a follower that is on its way there.
+        // Purge up to the existing snapshot. A newer snapshot would only move the purge point further ahead of a
+        // follower that is catching up.
         Some(snapshot) if Some(snapshot) > purged && (is_new || !is_urgent) => {
             Step::Purge(snapshot)
         }
-        // Also while one is being made, when consensus ignores it: it may have ignored the first request, too.
+        // Request a snapshot even if one may be in progress. openraft ignores the request then, but may have ignored
+        // the first request for the same reason.
         _ if applied > snapshot => Step::Snapshot,
         _ => Step::Wait,
     }

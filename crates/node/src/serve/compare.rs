@@ -1,4 +1,5 @@
-//! The background work of comparing replicas. The hashes travel with `resource_exchange`, and `divergence` judges them.
+//! Background tasks that request and compute state hashes, so that replicas can be compared. The polls in
+//! `resource_exchange.rs` carry the hashes, and `divergence.rs` compares them.
 
 use super::hand_over::{self, Cause};
 use crate::context::Context;
@@ -15,12 +16,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_millis(250);
-/// Least time between two comparisons that members have asked for.
+/// Minimum interval between comparisons that members request outside the regular schedule.
 const WANTED_EVERY: Duration = Duration::from_secs(1);
-/// Intervals after which the leader no longer waits for a member that is still hashing.
+/// Number of comparison intervals after which the leader stops waiting for a member that is still hashing.
 const INTERVALS_MAX: u32 = 4;
 
-/// Runs until `stop` is canceled.
+/// Runs the tasks that hash and compare states, and that make a diverged leader step down, until `stop` is canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let context = &context;
     let interval = Duration::from_millis(context.config.raft.compare_interval_ms);
@@ -34,18 +35,20 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     stop.run_until_cancelled(all).await;
 }
 
-/// Requests a hash from all members once in each `interval` and when one asks for it, while this node leads.
+/// While this node leads, has all members hash their state once per `interval`, and whenever a member requests a
+/// comparison.
 async fn request_hashes(context: &Context, interval: Duration) {
     let mut requested = Instant::now();
     loop {
         context.tick(TICK).await;
         let agreement = context.peers.divergence.agreement();
-        // An earlier leader may have made the last request.
+        // Also count from the last successful comparison, which an earlier leader may have requested.
         let agreed = agreement.map_or(Duration::MAX, |agreement| {
             Duration::from_millis(agreement.age_ms)
         });
         let since = requested.elapsed().min(agreed);
-        // A member that is still hashing would skip the request, and might never hash at the same index as the others.
+        // Wait for a member that is still hashing. That member would skip a new request, and might never hash at the
+        // same log index as the others.
         let waits = since < interval * INTERVALS_MAX && context.peers.divergence.is_any_hashing();
         if waits || !may_request(context) {
             continue;
@@ -66,21 +69,23 @@ fn may_request(context: &Context) -> bool {
         && context.peers.levels.cluster.get() >= FeatureLevel::V3
 }
 
-/// Returns `None` if this node has stopped leading.
+/// Proposes two `HashState` commands: an announcement, on which the members flush their state, and then the actual
+/// request. Returns `None` if a step fails, as when this node has lost leadership.
 async fn request(context: &Context) -> Option<()> {
     let propose = |is_announcement| {
         let command = Command::HashState(HashState { is_announcement });
         context.proposer.propose_one(command)
     };
     propose(true).await.ok()?;
-    // The other members save meanwhile, and take about as long.
+    // Flush before the actual request. The other members flush in response to the announcement, and take about as long.
     if !is_disk_short(context) {
         context.machine.save().await.ok()?;
     }
     propose(false).await.ok().map(drop)
 }
 
-/// Hashes the state when the log requests it. A node that catches up passes over the old requests.
+/// Hashes this node's state whenever a `HashState` command is applied. Requests are skipped while the node is catching
+/// up or short of disk space.
 async fn hash(context: &Context) {
     let divergence = &context.peers.divergence;
     if context.store.last_applied().is_some() {
@@ -91,7 +96,8 @@ async fn hash(context: &Context) {
         while !context.has_caught_up.load(Ordering::Relaxed) || is_disk_short(context) {
             context.tick(TICK).await;
         }
-        // A hash needs a flush, and keeps table files that compactions have replaced.
+        // Hashing is canceled when disk space runs short, because it needs a flush and pins table files that
+        // compactions have replaced.
         let disk_short = async {
             while !is_disk_short(context) {
                 context.tick(TICK).await;
@@ -108,7 +114,8 @@ async fn hash(context: &Context) {
     }
 }
 
-/// Returns `None` if storage has failed, which stops the node.
+/// Waits for the next hash request in the log, and returns the resulting hash. Returns `None` if storage has failed,
+/// which stops the node.
 async fn next_hash(context: &Context) -> Option<StateHash> {
     let RequestedHash {
         mut announced,
@@ -132,7 +139,7 @@ fn is_disk_short(context: &Context) -> bool {
     latest.is_some_and(|(space, _)| space.is_short())
 }
 
-/// Compares the hashes that have arrived, and keeps the files DIVERGED and REBUILD up to date.
+/// Periodically compares the state hashes received so far, and keeps the files DIVERGED and REBUILD up to date.
 async fn judge(context: &Context) {
     let divergence = &context.peers.divergence;
     let rebuilding = &context.peers.rebuilding;

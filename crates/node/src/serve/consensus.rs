@@ -1,4 +1,4 @@
-//! Starts consensus, once the other nodes remember nothing of this one that it lacks.
+//! Starts Raft, after checking with the peers that this node's disk was not rolled back.
 
 use super::histories::enforce;
 use super::storage::OpenedStorage;
@@ -12,7 +12,8 @@ use openraft::StorageHelper;
 use openraft::storage::RaftLogStorage;
 use ordo_storage::{Machine, TypeConfig};
 
-/// Refuses a data directory that lacks something which this node has shown to the others: see `raft/fence.rs`.
+/// Fails if the data directory lacks a vote or entries that this node had acknowledged to its peers (`raft/fence.rs`),
+/// or has a conflicting history. Also disables elections if a peer has a newer membership.
 pub(super) async fn refuse_rollback(
     peers: &Peers,
     storage: &mut OpenedStorage,
@@ -41,7 +42,8 @@ pub(super) async fn refuse_rollback(
     enforce(peers, &mut LogThrottle::default())
 }
 
-/// Builds consensus, which takes over the log and the machine. Nothing of it moves until [`Raft::run`].
+/// Builds the Raft instance, which takes ownership of the log and the state machine. Raft stays inactive until
+/// [`Raft::run`].
 pub(super) async fn start_raft(
     config: &Config,
     network: PeerNetwork,

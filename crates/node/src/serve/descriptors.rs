@@ -1,16 +1,19 @@
-//! File descriptors: connections must leave some for the disk, since a log that can't open its next file ends the node.
+//! Budgets file descriptors. Connections must leave enough for storage, because the node stops if the log cannot open
+//! its next file.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// File descriptors reserved for the log, the store (512), snapshots and the connections to other nodes.
+/// File descriptors reserved for the log, the state store (which takes 512), snapshots and connections to other nodes.
 const FILES: u64 = 1_024;
-/// Below a limit at which files alone may need all descriptors, connections get this fraction of them.
+/// Client connections get at least the descriptor limit divided by this number, even if the limit is too low for the
+/// reserve in `FILES`.
 const SHARE_MIN: u64 = 4;
-/// Most descriptors for which space is reserved in advance: they take 512 KiB of the kernel's memory.
+/// Maximum number of descriptor table slots to preallocate. That many take 512 KiB of kernel memory.
 const RESERVED_MAX: u16 = u16::MAX;
 
-/// Number of client connections that the process can have, `wanted` at most. Raises the process's limit of descriptors
-/// as far as it can, and logs a warning when that is not enough. `others` are connections on the other ports.
+/// Returns the number of client connections that the process can afford, at most `wanted`. First raises the soft limit
+/// on file descriptors as far as needed and allowed, and logs a warning if that is not enough. `others` is the number
+/// of connections on the other ports.
 pub(super) fn connections(wanted: u32, others: u32) -> u32 {
     let needed = u64::from(wanted) + u64::from(others) + FILES;
     let mut limit = getrlimit(Resource::Nofile);
@@ -39,18 +42,19 @@ pub(super) fn connections(wanted: u32, others: u32) -> u32 {
     u32::try_from(fits).unwrap_or(wanted)
 }
 
-/// Has the process's table of descriptors grow to `count` now. Linux doubles it whenever it is full, and the thread
-/// that accepts a connection then waits for some ten milliseconds (`synchronize_rcu` in `expand_fdtable`): again and
-/// again while all clients come to a new leader.
+/// Grows the process's descriptor table to `count` slots in advance. Linux doubles the table whenever it is full, which
+/// blocks the accepting thread for about ten milliseconds (`synchronize_rcu` in `expand_fdtable`). That would happen
+/// repeatedly while all clients reconnect to a new leader.
 fn reserve(count: u64) {
     let last = u16::try_from(count.saturating_sub(1)).unwrap_or(RESERVED_MAX);
-    // The copy is closed at once; the table never shrinks.
+    // The duplicate descriptor is closed immediately, but the table never shrinks.
     if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last.into()) {
         tracing::debug!(%error, "the table of file descriptors could not be preallocated");
     }
 }
 
-/// Number of client connections that fit within a limit of descriptors.
+/// Returns the number of client connections that fit within the descriptor `limit` (`None` for unlimited), besides
+/// `others` connections on the other ports.
 fn fits(limit: Option<u64>, others: u64) -> u64 {
     let Some(limit) = limit else { return u64::MAX };
     limit

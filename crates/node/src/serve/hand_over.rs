@@ -1,4 +1,4 @@
-//! Hands leadership to another node while this one leads although it should not.
+//! Transfers leadership away from this node when it has diverged or is short of memory or disk space.
 
 use super::resource_exchange::{LEAD_EVERY, every};
 use crate::context::Context;
@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Pause between two checks that the leader has not diverged.
+/// Interval between checks of whether this node leads although it has diverged.
 const DIVERGED_EVERY: Duration = Duration::from_millis(250);
-/// Pause after an attempt to transfer for lack of capacity, so that leadership does not keep moving.
+/// Minimum interval between leadership transfers for lack of memory or disk space, to prevent flapping.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 
-/// A reason not to lead.
+/// A reason for this node to give up leadership.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// This node's state differs from the others'.
+    /// This node's state hash differs from the majority's.
     Divergence,
-    /// This node lacks capacity, and another voter has enough.
+    /// This node is short of memory or disk space, and another voter has enough.
     Shortage,
 }
 

@@ -16,7 +16,8 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-/// Interval at which a `Watch` call looks for a change. Readiness also depends on elapsed time, so no event marks one.
+/// Interval at which a `Watch` call polls for a change. Polling is needed because readiness also depends on elapsed
+/// time.
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 
 /// Evaluates a node's readiness.
@@ -26,7 +27,7 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    /// Checks that this node takes part in a working cluster. An error says what is missing.
+    /// Checks that this node is part of a working cluster. The error is a human-readable reason.
     pub(super) fn ready(&self) -> Result<(), String> {
         self.context.ready()
     }
@@ -41,7 +42,8 @@ impl Readiness {
         }
     }
 
-    /// Waits for a status other than `last`; `None` once the node stops and has said so.
+    /// Waits until the health status differs from `last`, and returns the new status. Returns `None` once the node is
+    /// stopping and the final status has been returned.
     async fn changed(&self, last: Option<HealthCheckResponse>) -> Option<HealthCheckResponse> {
         loop {
             let stopping = &self.context.stopping;

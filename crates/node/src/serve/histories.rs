@@ -1,4 +1,5 @@
-//! Stores what the node finds out about reverted disks, and stops it if it may not take part: see `raft/histories.rs`.
+//! Background tasks that persist findings about reverted disks and conflicting logs, and stop the node if it is
+//! excluded: see `raft/histories.rs`.
 
 use crate::context::Context;
 use crate::error::ServeError;
@@ -11,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 const TICK: Duration = Duration::from_millis(250);
 const STRANGERS_EVERY: Duration = Duration::from_secs(2);
 
-/// Runs until `stop` is canceled, or the node is excluded.
+/// Periodically records removed members, reviews log conflicts and persists the findings, until `stop` is canceled.
+/// Returns an error, which stops the node, if this node is excluded from the cluster.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Result<(), ServeError> {
     let peers = &context.peers;
     let mut throttle = LogThrottle::default();
@@ -33,7 +35,8 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Resul
     Ok(())
 }
 
-/// Looks for nodes that no poll reaches, until `stop` is canceled: see `raft/strangers.rs`.
+/// Periodically searches for nodes of this cluster that are outside the membership, and so are never polled, and
+/// compares log histories with them. Runs until `stop` is canceled. See `raft/strangers.rs`.
 pub(super) async fn meet_strangers(context: Arc<Context>, stop: CancellationToken) {
     let rounds = async {
         loop {
@@ -48,7 +51,8 @@ pub(super) async fn meet_strangers(context: Arc<Context>, stop: CancellationToke
     stop.run_until_cancelled(rounds).await;
 }
 
-/// Stores the findings, and returns an error if they exclude this node.
+/// Persists the findings about reverted disks and conflicting logs, and returns an error if they mean that this node
+/// has to stop.
 pub(super) fn enforce(peers: &Peers, throttle: &mut LogThrottle) -> Result<(), ServeError> {
     let exclusion = peers.histories.exclusion();
     if let Err(error) = peers.histories.store()

@@ -1,4 +1,4 @@
-//! Health and metrics, over HTTP/1.
+//! The HTTP/1 endpoints for health checks and metrics.
 
 use super::health::Readiness;
 use crate::context::Context;
@@ -28,29 +28,32 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// Time for which a look at all interfaces counts. It takes some milliseconds of the machine thread, in small parts.
+/// Minimum interval between scans of all interfaces for metrics. A scan takes some milliseconds of the machine thread,
+/// in short slices.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
-/// Time that such a look may take. A page is shown without it where the machine thread is busy.
+/// Timeout for a scan of all interfaces. If the machine thread is too busy, `/metrics` is served with the previous
+/// figures.
 const SURVEYED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Source of what the pages show.
+/// State shared by the HTTP handlers.
 struct Pages {
     context: Arc<Context>,
     readiness: Readiness,
     log: Log,
     cached: Mutex<Cached>,
-    /// Lets one page of metrics be written at once, even if those who asked for others have left.
+    /// Allows only one metrics page to be rendered at a time, even if the requests that started earlier renderings were
+    /// canceled.
     writer: Arc<Semaphore>,
 }
 
-/// What the next page of metrics may reuse.
+/// Results that the next request for `/metrics` may reuse.
 #[derive(Default)]
 struct Cached {
-    /// The last page, and its time.
+    /// When the last metrics page was rendered, and the page.
     page: Option<(Instant, Bytes)>,
-    /// Time of the last look at all interfaces.
+    /// When all interfaces were last scanned for metrics.
     surveyed: Option<Instant>,
-    /// The task that updates the metrics of problems.
+    /// The background task that updates the gauges of status problems.
     problems: Option<tokio::task::JoinHandle<()>>,
 }
 
@@ -67,8 +70,8 @@ impl Pages {
             .surveyed
             .is_none_or(|at| at.elapsed() >= SURVEY_EVERY)
         {
-            // One that a busy leader did not finish in time leaves the numbers as they were.
-            // The survey of problems goes on by itself, and its result is shown by a later page.
+            // A scan that a busy leader does not finish in time leaves the gauges unchanged. The survey of problems
+            // runs as a separate task, so a late result still appears on a later page.
             let context = Arc::clone(&self.context);
             let is_running = cached
                 .problems
@@ -116,7 +119,8 @@ impl Pages {
             .checks
             .show(checks, leader, leading_term);
         self.context.security.update_metrics((self.context.wall)());
-        // With many interfaces the rest takes some milliseconds, for which no stream should wait.
+        // With many interfaces, rendering takes some milliseconds. Do it on another thread, so that no stream is
+        // delayed.
         let context = Arc::clone(&self.context);
         let log = self.log.clone();
         let write = move |store: &StateStore| {
@@ -161,7 +165,7 @@ impl Pages {
             .set(gauge_of(voters.expected as u64));
     }
 
-    /// Updates the gauges of consensus.
+    /// Updates the Raft gauges.
     fn look_at_consensus(&self) {
         let leads = self.context.proposer.leadership().borrow().run().is_some();
         let is_apart = self.context.resources.is_apart(&self.context.raft);
@@ -170,7 +174,7 @@ impl Pages {
         let gauges = &self.context.metrics.raft;
         let index = |id: &Option<LogId>| gauge_of(id.map_or(0, |id| id.index));
         gauges.term.set(gauge_of(raft.current_term));
-        // Consensus goes on naming a leader that no quorum acknowledges.
+        // openraft keeps reporting a leader that has lost its quorum. Show no leader in that case.
         let is_known = |leader: &u64| !is_apart && (*leader != raft.id || leads);
         let leader = raft.current_leader.filter(is_known);
         gauges.leader.set(gauge_of(leader.unwrap_or(0)));
@@ -184,7 +188,7 @@ impl Pages {
     }
 }
 
-/// Updates the gauges of disk and memory. The store answers only when it has no new table file in hand.
+/// Updates the storage gauges and counters. May block while RocksDB is installing a new table file.
 fn look_at_storage(gauges: &StorageMetrics, store: &StateStore, log: &Log) {
     let stats = store.stats();
     gauges.log_bytes.set(gauge_of(log.bytes_on_disk()));
@@ -206,7 +210,7 @@ fn look_at_storage(gauges: &StorageMetrics, store: &StateStore, log: &Log) {
     gauges.flushed_index.set(gauge_of(stats.flushed_index));
 }
 
-/// Routes `/metrics`, `/healthz` (the process runs) and `/readyz` (the node is of use).
+/// Routes `/metrics`, `/healthz` (the process is running) and `/readyz` (the node is part of a working cluster).
 pub(super) fn router(readiness: Readiness, log: Log) -> Router {
     let pages = Pages {
         context: Arc::clone(&readiness.context),
@@ -223,12 +227,13 @@ pub(super) fn router(readiness: Readiness, log: Log) -> Router {
 }
 
 async fn show_metrics(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
-    // A client may have sent hundreds of requests at once: others go on between two pages.
+    // A client may have pipelined hundreds of requests, so let other tasks run between two of them.
     tokio::task::yield_now().await;
     ([(CONTENT_TYPE, OPENMETRICS)], pages.metrics().await)
 }
 
-/// `?voter` is a query and not a path, so that a probe with it also works for versions that do not know it.
+/// Serves `/readyz`. With `?voter`, the node must also be a voter. That option is a query parameter rather than a path,
+/// so that the same probe works with older versions, which ignore the parameter.
 async fn show_ready(
     State(pages): State<Arc<Pages>>,
     RawQuery(query): RawQuery,
@@ -249,14 +254,15 @@ async fn show_ready(
     }
 }
 
-/// A line about quarantined interfaces, if there are any. The others go on, so the node still counts as ready.
+/// Returns a line for `/readyz` with the number of quarantined interfaces, if there are any. The node still counts as
+/// ready, because the other interfaces keep working.
 fn quarantined(metrics: &Metrics) -> Option<String> {
     let quarantined = metrics.quarantined_interfaces.get();
     let line = || format!("quarantined interfaces: {quarantined}, see `ordo interface list`");
     (quarantined > 0).then(line)
 }
 
-/// Serves `router` on `incoming` until `closing` resolves, then finishes the requests that have begun.
+/// Serves `router` on `incoming` until `closing` resolves, then finishes the requests in flight.
 pub(super) async fn serve<S>(incoming: S, router: Router, closing: impl Future<Output = ()>)
 where
     S: Stream<Item = io::Result<Connection>> + Unpin,
@@ -264,7 +270,7 @@ where
     let incoming = incoming.map_ok(|connection| {
         let activity = Arc::clone(&connection.remote().activity);
         Accepted::new(connection, move || {
-            // A request counts as a moment only: none of these pages takes long.
+            // Only reset the connection's idle timer. No request takes long enough to need tracking until its end.
             activity.begin();
             activity.end();
         })

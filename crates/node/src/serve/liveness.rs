@@ -1,4 +1,5 @@
-//! Takes the measurements of [`Liveness`](crate::raft::Liveness), and gives way when they call for it.
+//! Takes the measurements for [`Liveness`](crate::raft::Liveness), and makes this node step down when they show that
+//! another node should lead.
 
 use super::resource_exchange::{every, members};
 use crate::context::Context;
@@ -16,12 +17,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
-/// Time for which a successor must be better. When a shared fault ends, the nodes do not all notice at once.
+/// Time for which a better leader must be continuously available before leadership is transferred. The nodes do not all
+/// notice at the same moment that a shared fault has ended.
 const BETTER_FOR: Duration = Duration::from_secs(3);
-/// Pause after a transfer that only a preference asked for has failed. Each attempt interrupts the clients.
+/// Pause after a failed leadership transfer that was due only to `raft.avoid_leadership`. Each attempt interrupts the
+/// clients.
 const PREFERRED_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-/// Runs until `stop` is canceled.
+/// Runs the liveness measurements, probes and step-down checks until `stop` is canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let small = send_probes(&context, false);
     let large = send_probes(&context, true);
@@ -94,7 +97,8 @@ fn observation(context: &Context) -> Observation {
     }
 }
 
-/// Keeps one probe to each node on its way at most, so that a slow node delays no other.
+/// Periodically probes every peer, with large probes if `are_large`. At most one probe per peer is in flight, and a
+/// slow peer delays no other.
 async fn send_probes(context: &Context, are_large: bool) {
     let interval = if are_large {
         LARGE_PROBE_EVERY
@@ -118,7 +122,8 @@ async fn send_probes(context: &Context, are_large: bool) {
     }
 }
 
-/// Counts a failure for each `interval` without a response, which a late response makes good. Returns `node_id`.
+/// Sends one probe and records the result. Each `interval` without a response counts as a failure, and a late response
+/// resets the count. Returns `node_id`.
 async fn send_probe(
     context: &Context,
     node_id: u64,
@@ -133,7 +138,8 @@ async fn send_probe(
         let result = tokio::select! {
             biased;
             result = &mut call => Some(result),
-            // Started after the call, whose deadline then comes first and counts only once.
+            // The sleep starts after the call. If both time out together, the call's deadline therefore fires first,
+            // and only one failure is counted.
             () = async { tokio::time::sleep(interval).await } => None,
         };
         let has_ended = result.is_some();
@@ -149,7 +155,7 @@ async fn send_probe(
     }
 }
 
-/// Waits until `find` has named a successor for [`BETTER_FOR`].
+/// Polls `find` until it has returned `Some` continuously for [`BETTER_FOR`], and returns the last value.
 async fn lasting<T>(context: &Context, find: impl Fn() -> Option<T>) -> T {
     let mut since: Option<Instant> = None;
     loop {

@@ -1,4 +1,4 @@
-//! Starts the state machine, with the leader's loops on its thread.
+//! Starts the state machine, with the leader loops on the machine thread.
 
 use super::storage::{OpenedStorage, Threads, drive};
 use super::tasks::LoopTasks;
@@ -20,15 +20,16 @@ use std::sync::Arc;
 
 /// The running state machine.
 pub(super) struct StartedMachine {
-    /// For consensus, which takes it over.
+    /// The state machine's handle for openraft, which takes ownership of it.
     pub(super) machine: Machine<Event>,
-    /// `None` where tasks drive the machine and the log.
+    /// The machine and log threads; `None` in a simulation, where async tasks replace them.
     pub(super) threads: Option<Threads>,
     pub(super) loop_tasks: LoopTasks,
     pub(super) intake: Intake,
 }
 
-/// What services reach the state through, and what limits them. The leader's loops share it.
+/// The handles through which the gRPC services read and change the state, and the access and capacity checks on their
+/// calls. The leader loops share them.
 pub(super) struct Intake {
     pub(super) rules: &'static dyn Rules,
     pub(super) machine: MachineHandle<Event>,
@@ -38,7 +39,7 @@ pub(super) struct Intake {
     pub(super) resources: Arc<ClusterResources>,
 }
 
-/// Loads the state and begins to drive the machine. It has nothing to do until consensus runs.
+/// Loads the state and starts the state machine's loop, which has nothing to apply until Raft runs.
 pub(super) fn start_machine<P: Components>(
     config: &Config,
     seams: &Seams,

@@ -1,10 +1,10 @@
-//! Frees the disk space of rows that are no longer needed, without waiting for ingest to cause compactions.
+//! Frees the disk space of deleted rows, without waiting for ingest to trigger RocksDB's own compactions.
 //!
-//! The task estimates which ranges of keys are worth compacting, compacts them in steps, and renews the snapshot after
-//! each step. A range is rewritten only to free a good part of it, so a state that does not change is not rewritten,
-//! and one that drains is rewritten a bounded number of times. Unless space is short, the task rests in
-//! proportion to its work. `compact.rs` truncates the log. The same task [erases](erase) dropped contents, whatever that
-//! frees and without a rest.
+//! The task estimates which key ranges are worth compacting, compacts them in steps, and renews the snapshot after each
+//! step. A range is rewritten only if that frees a substantial part of it, so an unchanging state is never rewritten,
+//! and a draining state only a bounded number of times. Unless space is short, the task pauses in proportion to the
+//! time that it has worked. `compact.rs` purges the log. The same task also [erases](erase) dropped contents, without
+//! pauses and however little space that frees.
 
 mod erase;
 
@@ -23,30 +23,34 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Interval between two looks at the disk.
+/// Interval between checks for reclaimable disk space.
 const EVERY: Duration = Duration::from_secs(1);
-/// Interval between two looks at something that is waited for.
+/// Polling interval while waiting for a condition, such as the completion of a snapshot.
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// Time to wait for a snapshot that is being sent or received, and for followers that still read the log.
+/// Maximum wait for a snapshot transfer to end, for the archive to catch up, or for followers to finish reading the
+/// entries to be purged.
 const PEERS_WITHIN: Duration = Duration::from_secs(5);
-/// Time to wait for consensus to take a snapshot.
+/// Maximum wait for openraft to take a snapshot.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
-/// How many times longer than it has worked the task rests, unless space is short. It then works 4% of the time.
+/// Ratio of the task's pause to its preceding work, unless space is short. At 24, the task works 4% of the time.
 const REST_FACTOR: u32 = 24;
-/// Longest pause between two compactions that free little.
+/// Maximum backoff between compactions that free little space.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-/// Reclaimable bytes from which a busy node with enough space compacts, if they are most of its state.
+/// Minimum reclaimable bytes for which a busy node with enough disk space compacts. They must also be at least two
+/// thirds of the state.
 const BUSY_BYTES_MIN: u64 = 1 << 30;
-/// Bytes between two ranges from which they are compacted apart: the size of a table file, which both might rewrite.
+/// Key ranges separated by fewer bytes than this are compacted as one. The value is the size of a table file, which
+/// separate compactions might both rewrite.
 const GAP_BYTES_MIN: u64 = 64 << 20;
-/// Bytes of table files that a compaction usually rewrites at most beside its range.
+/// Usual upper bound on the bytes that a compaction rewrites outside its key range, because whole table files are
+/// rewritten.
 const REWRITTEN_BYTES_MAX: u64 = 1 << 30;
 
-/// A first key and an exclusive end.
+/// A range of keys: the inclusive start and the exclusive end.
 type KeyRange = (Vec<u8>, Vec<u8>);
 
-/// Reclaims space when it is worth it and when an operator asks, until `stop` is cancelled. Where the disk is not
-/// measured, as in a simulation, it only answers requests.
+/// Reclaims disk space whenever that is worthwhile or an operator requests it, until `stop` is canceled. In a
+/// simulation, where the disk is not measured, only requests are served.
 pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken) {
     let mut requests = context.resources.disk.requests();
     let looks = context.store.driver() == Driver::Threads;
@@ -69,14 +73,14 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
             tokio::select! {
                 biased;
                 Some(answer) = requests.recv() => {
-                    // The caller may have left.
+                    // The requester may have disconnected.
                     let _ = answer.send(reclaimer.reclaim_all().await);
                 }
                 () = sleep(EVERY), if looks => {
                     if let Some(eraser) = &mut eraser {
                         eraser.look(&mut reclaimer).await;
                     }
-                    // The store reports its own failures, and anything else is tried again.
+                    // The store reports its own failures, and any other failure is retried at the next check.
                     if let Err(failure) = reclaimer.look_if_rested().await {
                         tracing::debug!("no disk space was reclaimed: {}", failure.text);
                     }
@@ -92,39 +96,41 @@ struct Reclaimer {
     log: Log,
     reader: Arc<Semaphore>,
     estimate: Option<Estimate>,
-    /// Bytes that an estimate promised and this compaction did not free. Only what is promised beyond them counts, until
-    /// another attempt is due: RocksDB may have freed them first, and the same promise may now be about other rows.
+    /// Set if the last compaction freed much less than estimated: the estimated bytes, and the backoff. Until the
+    /// backoff ends, only estimated gains beyond those bytes justify another compaction. The discount expires because
+    /// RocksDB may have freed the bytes first, and an equal estimate may later refer to other rows.
     misjudged: Option<(u64, Attempt)>,
-    /// The last compaction of everything for a writer that was held back.
+    /// The backoff after the last full compaction that was run because a writer was blocked for lack of disk space.
     held_back: Option<Attempt>,
     rest_until: Instant,
 }
 
 struct Estimate {
     ranges: Vec<RangeEstimate>,
-    /// The applied index and the size of the tables at that time.
+    /// The applied log index and the total bytes of the table files when the estimate was made.
     of: (u64, u64),
     at: Instant,
     took: Duration,
 }
 
-/// What a truncation of the log does with entries that are retained for the archive.
+/// Whether a purge of the log spares the entries that are not in the backup archive yet.
 #[derive(Clone, Copy)]
 enum Unarchived {
     Keep,
     Purge,
 }
 
-/// A compaction that is not repeated before the state has changed and a pause has passed.
+/// The backoff after a compaction, which is not repeated until the state has changed and `pause` has passed.
 struct Attempt {
-    /// The applied index when it began.
+    /// The applied log index when the compaction began.
     applied_index: u64,
     at: Instant,
     pause: Duration,
 }
 
 impl Attempt {
-    /// One that has just ended. The pause doubles with each one that freed little.
+    /// Starts the backoff after a compaction that has just ended. If the compaction freed little, pass the previous
+    /// backoff as `futile_after`, which doubles the pause.
     fn ended(applied_index: u64, futile_after: Option<&Self>) -> Self {
         Self {
             applied_index,
@@ -177,7 +183,7 @@ impl Reclaimer {
         if self.is_transferring() {
             return Ok(());
         }
-        // Nothing is compacted for an estimate that is out of date.
+        // Never compact on the basis of a stale estimate.
         let is_current = is_due || is_current;
         let space = if is_due || space.is_short() {
             self.space().await?
@@ -213,8 +219,9 @@ impl Reclaimer {
         Ok(())
     }
 
-    /// Returns true while the tables are the same, and little of them was deleted since the estimate. Messages that come
-    /// and go in memory do not change it. Where space is short, every entry counts.
+    /// Returns true if the last estimate still holds. `version` is the current applied index and table bytes. The
+    /// estimate holds while the table bytes are unchanged and no sampled row has been deleted, so messages that come
+    /// and go in memory do not invalidate it. When space is short, any applied entry does.
     fn is_estimate_current(&self, version: (u64, u64), space: &Space) -> bool {
         self.estimate.as_ref().is_some_and(|estimate| {
             let is_deleted =
@@ -223,8 +230,8 @@ impl Reclaimer {
         })
     }
 
-    /// Compacts everything because a writer waits for space, and what can be freed may be spread too thin to be seen.
-    /// The pause between two attempts doubles while they free little.
+    /// Compacts the whole state because a writer is blocked on disk space, and the deleted rows may be spread too
+    /// thinly for the estimate to find. The backoff doubles after each attempt that frees less than `gain_min` bytes.
     async fn compact_for_writer(&mut self, gain_min: u64) -> Result<(), Failure> {
         let applied_index = self.applied_index();
         let last = self.held_back.as_ref();
@@ -266,7 +273,7 @@ impl Reclaimer {
         Ok(())
     }
 
-    /// Flushes and compacts ranges of keys. Returns the bytes that the compactions freed.
+    /// Flushes the state and compacts the key `ranges`. Returns the number of bytes freed.
     async fn compact(&mut self, ranges: Vec<KeyRange>) -> Result<u64, Failure> {
         let began = Instant::now();
         self.check_flush().await?;
@@ -290,7 +297,8 @@ impl Reclaimer {
         Ok(freed)
     }
 
-    /// Returns [`Self::removed_bytes`] before the step, and the key at which the next one begins.
+    /// Compacts one step of the key range from `first` to `end`. Returns the value of [`Self::removed_bytes`] before
+    /// the step, and the start key of the next step, or `None` if the range is done.
     async fn compact_step(
         &self,
         first: Vec<u8>,
@@ -299,7 +307,8 @@ impl Reclaimer {
         let store = &self.context.store;
         let _pause = store.pause_compactions().await.map_err(failed)?;
         let mut before = self.space().await?;
-        // The snapshot keeps the input of an automatic compaction that has ended since it was taken.
+        // The current snapshot pins the input files of any automatic compaction that has finished since the snapshot
+        // was taken. Renewing the snapshot frees them.
         if before.store.pinned_bytes > 0 {
             self.renew_snapshot().await?;
             before = self.space().await?;
@@ -312,7 +321,8 @@ impl Reclaimer {
         Ok((removed, next.map_err(failed)?))
     }
 
-    /// What flushes have added to the tables and is no longer there. Unlike their size, ingest does not change it.
+    /// Returns the bytes that flushes have written minus the current size of the tables. The increase across a
+    /// compaction is the space freed, and unlike the table size is unaffected by concurrent ingest.
     async fn removed_bytes(&self) -> Result<i64, Failure> {
         let stats = self.context.read_store_as(&self.reader, StateStore::stats);
         let stats = stats.await.ok_or_else(|| failed(StoreError::Stopped))?;
@@ -324,7 +334,8 @@ impl Reclaimer {
         self.context.store.renew_snapshot().await.map_err(failed)
     }
 
-    /// Checks that a snapshot can be taken. One that is being sent keeps its files whatever is done here.
+    /// Checks that a new snapshot can be taken: no snapshot transfer is in progress, after a short wait, and the disk
+    /// has room for a flush. A snapshot that is being sent pins its files, so compacting would free nothing.
     async fn check_flush(&self) -> Result<(), Failure> {
         if !until(PEERS_WITHIN, || !self.is_transferring()).await {
             let text =
@@ -339,8 +350,9 @@ impl Reclaimer {
         }
     }
 
-    /// A follower that is short of disk space may have stopped taking the entries of a backlog. Once a leader's state
-    /// has shrunk, the follower can take that instead, and it is offered only when the log no longer has the entries.
+    /// Purges the log if this node leads and a follower is short of disk space. Such a follower may have stopped
+    /// accepting the log entries of a backlog, but could fit a snapshot of the now smaller state. openraft sends a
+    /// snapshot only once the entries are purged.
     async fn help_followers(&self) -> Result<(), Failure> {
         if self.context.raft.is_leader() && self.context.resources.another_lacks_disk() {
             self.truncate_log(Unarchived::Purge).await
@@ -349,7 +361,7 @@ impl Reclaimer {
         }
     }
 
-    /// Takes a snapshot and truncates the log there, except for what a follower is still reading.
+    /// Takes a snapshot and purges the log up to that snapshot, except for entries that a follower is still reading.
     async fn truncate_log(&self, unarchived: Unarchived) -> Result<(), Failure> {
         self.log.remove_spares();
         self.flush_log().await?;
@@ -367,7 +379,7 @@ impl Reclaimer {
                 let text = format!("no snapshot was taken within {SNAPSHOT_WITHIN:?}");
                 return Err(Failure::new(Reason::OutcomeUnknown, text));
             }
-            // Ignored while an older one is being taken.
+            // openraft ignores the trigger while an older snapshot is being built, hence the loop.
             raft.trigger().snapshot().await.map_err(failed)?;
             until(EVERY, || indexes()[1] >= applied).await;
         }
@@ -413,8 +425,8 @@ impl Reclaimer {
     }
 }
 
-/// Time from one estimate to the next, if the last one `took` so long: a busy node with enough space spends half a
-/// percent of one core on them.
+/// Returns the interval until the next estimate, given how long the last one `took`. A busy node with enough disk space
+/// spends at most 0.5% of one core on estimates.
 fn estimate_every(space: &Space, is_quiet: bool, took: Duration) -> Duration {
     let seconds = Duration::from_secs;
     match (space.is_short(), is_quiet) {
@@ -424,14 +436,15 @@ fn estimate_every(space: &Space, is_quiet: bool, took: Duration) -> Duration {
     }
 }
 
-/// The ranges of which a compaction would free a large enough part, joined where they are close, and the bytes that it
-/// would free. The more space is needed, the smaller that part may be.
+/// Selects the key ranges in which a compaction would free a large enough fraction, merging nearby ranges. Returns them
+/// with the estimated bytes freed. The required fraction is lower when disk space is short.
 fn worth_compacting(
     ranges: &[RangeEstimate],
     space: &Space,
     is_quiet: bool,
 ) -> (Vec<KeyRange>, u64) {
-    // Compressing live rows is worth it only for lack of space: most of them are deleted soon.
+    // Count the gain from compressing live rows only when space is short, because most live rows are deleted soon
+    // anyway.
     let kept = |range: &RangeEstimate| {
         if space.is_short() {
             range.live_bytes
@@ -440,13 +453,13 @@ fn worth_compacting(
         }
     };
     let all_bytes: u64 = ranges.iter().map(|range| range.bytes).sum();
-    // A row at the edge of a range may be counted for its neighbour. Such errors cancel out in the total.
+    // A row at the edge of a range may be attributed to the neighboring range. Such errors cancel out in the total.
     let all = all_bytes.saturating_sub(ranges.iter().map(kept).sum());
     let is_mostly_dead = all >= BUSY_BYTES_MIN && all >= all_bytes / 3 * 2;
     let percent_min = match space {
         _ if space.is_short() => 15,
         _ if space.is_tight() || is_quiet || is_mostly_dead => 33,
-        // Under load RocksDB's own compactions do it.
+        // On a busy node with enough space, RocksDB's own compactions reclaim the space.
         _ => return (Vec::new(), 0),
     };
     let mut joined = Vec::<KeyRange>::new();
@@ -466,8 +479,9 @@ fn worth_compacting(
         gap = 0;
     }
     let gain = gain.min(all);
-    // However small a range is, whole files are rewritten for it. Each flushed file spans all keys, including the one
-    // that brings the latest deletions, so the level below those is rewritten too.
+    // Require a minimum gain, because even a small range causes whole files to be rewritten. Each flushed file,
+    // including the one with the latest deletions, spans all keys, so the level below the flushed files is rewritten
+    // too.
     let rewritten_per_gain = if space.is_short() { 16 } else { 4 };
     if gain >= all_bytes.min(REWRITTEN_BYTES_MAX) / rewritten_per_gain {
         (joined, gain)
@@ -480,7 +494,7 @@ fn everything() -> KeyRange {
     (vec![0], vec![0xff])
 }
 
-/// Waits until `holds` does, for at most `within`. Returns false if it still does not.
+/// Polls until `holds` returns true. Returns false if that takes longer than `within`.
 async fn until(within: Duration, holds: impl Fn() -> bool) -> bool {
     let began = Instant::now();
     while !holds() {

@@ -1,4 +1,4 @@
-//! Keeps [`ClusterResources`] up to date.
+//! Keeps [`ClusterResources`] up to date, by polling the other members for their free memory and disk space.
 
 use super::Measure;
 use crate::backup_status::BackupStatus;
@@ -17,12 +17,13 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-/// Interval between two checks that clients find this node at its address in the membership.
+/// Interval between checks that this node is reachable at its public address in the membership.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Interval at which a leader that lacks capacity looks for another one.
+/// Interval at which a leader that is short of memory or disk checks for a successor, and at which a simulation's
+/// resources are measured.
 pub(super) const LEAD_EVERY: Duration = Duration::from_millis(500);
 
-/// Updates this node's own capacity from `measure`, until `stop` is cancelled.
+/// Periodically updates this node's memory use and free disk space from `measure`, until `stop` is canceled.
 pub(super) async fn measure_by(
     measure: Measure,
     resources: Arc<ClusterResources>,
@@ -36,8 +37,8 @@ pub(super) async fn measure_by(
     }
 }
 
-/// Asks the other members about their capacity, settings and clocks, until `stop` is cancelled, and checks if they
-/// still find this node.
+/// Polls the other members for their resources, settings and clocks, until `stop` is canceled. Also checks that peers
+/// and clients can still reach this node at its addresses in the membership.
 pub(super) async fn ask_others(
     config: Arc<Config>,
     backups: Option<Arc<BackupStatus>>,
@@ -68,7 +69,8 @@ pub(super) async fn ask_others(
         });
         let mut reached = false;
         for (node_id, answer) in join_all(answers).await {
-            // A learner that has not received the membership yet calls nobody.
+            // Only a response from a voter counts, because a learner that has not received the membership yet would not
+            // poll this node in return.
             let votes = raft.voter_ids().any(|voter| voter == node_id);
             reached |= votes && matches!(&answer, Ok(answer) if answer.room.is_some());
             if let (Some(backups), Ok(answer)) = (&backups, &answer) {
@@ -101,7 +103,7 @@ pub(super) fn every(period: Duration) -> tokio::time::Interval {
     ticks
 }
 
-/// Waits for the next tick. Returns false when `stop` is cancelled.
+/// Waits for the next tick. Returns false if `stop` is canceled first.
 async fn next(ticks: &mut tokio::time::Interval, stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
@@ -119,8 +121,9 @@ pub(super) fn members(raft: &Raft) -> BTreeMap<u64, Member> {
         .collect()
 }
 
-/// Checks that clients find this node at its address in the membership. Tried only where the configuration gives reason
-/// to: an address that works for others need not work from this machine.
+/// Returns a problem if this node does not answer at its public address in the membership. The address is tested only
+/// if it differs from the configuration, because an address that works for clients may be unreachable from this
+/// machine.
 async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Misplaced> {
     let bound = config.public;
     let elsewhere =
@@ -129,7 +132,8 @@ async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Mispl
         return None;
     }
     let own = peers.identity.storage_id();
-    // A node has no credentials for a client port. Where it needs some, it can only tell that something listens.
+    // A node has no client credentials. If TLS or access control requires them, the test can only show that something
+    // listens at the address.
     let found = match (config.tls.public.mode, config.access.mode) {
         (Mode::Off, AccessMode::Off) => peers.storage_at(&member.public).await,
         _ => peers.probe(&member.public).await.map(|()| own),

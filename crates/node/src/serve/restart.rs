@@ -1,4 +1,4 @@
-//! Starts a node again in the same process, which drops its data for a rebuild.
+//! Restarts a node within the same process as part of a rebuild. The new start deletes the node's data.
 
 use super::{Seams, ServeHandle, start};
 use crate::config::Config;
@@ -9,11 +9,12 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// Time that the stopped node's tasks and threads have to release its state and its data directory.
+/// Timeout for the stopped node's tasks and threads to release the state store, the data directory and the ports.
 const RELEASED_WITHIN: Duration = Duration::from_secs(30);
 const AGAIN: Duration = Duration::from_millis(20);
 
-/// Stops `node` and starts its successor. If that fails, the next process goes on with the rebuild.
+/// Stops `node` and starts a new instance with the same configuration. If that fails, the rebuild continues when the
+/// process is next started.
 pub(super) async fn restart(node: ServeHandle) -> Result<ServeHandle, ServeError> {
     let config = Config::clone(&node.context.config);
     tracing::warn!("this node stops and starts again to be rebuilt");

@@ -1,4 +1,4 @@
-//! Verifies this node's files again and again, throttled, and reports damage as a problem.
+//! Periodically verifies this node's files at a limited rate, and reports damage as a status problem.
 
 use crate::context::Context;
 use ordo_storage::Scrub;
@@ -9,15 +9,16 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
-/// The pause after a pass is this many times its duration, and at least [`PAUSE_MIN`].
+/// The pause after a scrub pass is this many times the duration of the pass, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MIN: Duration = Duration::from_secs(10);
-/// Pause before a step that has failed is repeated.
+/// Pause before a failed scrub step is retried. Only an error that repeats counts as damage.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// Errors that say nothing about a file. RocksDB passes on only their text.
+/// Texts of errors that come from exhausted resources and do not indicate a damaged file. They are matched as text
+/// because RocksDB passes on no error code.
 const NO_DAMAGE: [&str; 2] = ["Too many open files", "Cannot allocate memory"];
 
-/// Runs until `stop` is canceled.
+/// Runs scrub passes until `stop` is canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let passes = async {
         let mut pause = PAUSE_MIN;
@@ -26,7 +27,8 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
             let began = Instant::now();
             let damage = pass(&context).await;
             pause = PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR);
-            // Damage goes away with its file, which should be noticed soon.
+            // Scrub again sooner after finding damage, so that the problem clears soon after the damaged file is
+            // deleted or replaced.
             if damage.is_some() {
                 pause = PAUSE_MIN.max(began.elapsed());
             }
@@ -37,14 +39,14 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     stop.run_until_cancelled(passes).await;
 }
 
-/// Returns the first damage.
+/// Verifies all log and state files once. Returns a description of the first damage found, if any.
 async fn pass(context: &Context) -> Option<String> {
     let log = context.cluster.log.clone();
     let store = context.store.clone();
     let mut scrub = Scrub::new(log, context.identity.directory("log"), store);
     let mut suspected = None;
     loop {
-        // It fails only while the runtime shuts down.
+        // `spawn_blocking` fails only while the runtime shuts down.
         let (step, returned) = spawn_blocking(move || (scrub.step(), scrub)).await.ok()?;
         scrub = returned;
         match step.map_err(|error| error.to_string()) {

@@ -1,4 +1,4 @@
-//! The connections, clocks, randomness and storage that a node is given.
+//! A node's injectable dependencies: connections, clocks, randomness and storage.
 
 use super::storage::SimulatedStorage;
 use crate::proposer::WallClock;
@@ -11,34 +11,34 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Returns the memory in use and the free disk space, in bytes; `None` where they can't be measured.
+/// Callback that returns the memory in use and the free disk space, in bytes. Each is `None` if it cannot be measured.
 pub type Measure = Arc<dyn Fn() -> (Option<u64>, Option<u64>) + Send + Sync>;
 
-/// Everything through which a node meets the outside world. Tests and simulations replace parts of it.
+/// A node's dependencies on the outside world. Tests and simulations replace some of them.
 pub struct Seams {
-    /// Connections of clients; by default the node listens on the configured address.
+    /// Source of client connections. With `None`, the node binds the configured address.
     pub public: Option<Listening>,
-    /// Connections of other nodes.
+    /// Source of connections from other nodes. With `None`, the node binds the configured address.
     pub peer: Option<Listening>,
-    /// Connections for health and metrics.
+    /// Source of connections for health checks and metrics. With `None`, the node binds the configured address.
     pub http: Option<Listening>,
     /// Connects to other nodes.
     pub dial: Arc<dyn Dial>,
-    /// Milliseconds since 1970.
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub wall: WallClock,
-    /// Time for which the machine has been suspended.
+    /// A clock that also counts the time for which the machine was suspended.
     pub boot: BootClock,
-    /// Seed of all the node's own randomness; taken from the operating system by default.
+    /// Seed for the node's random number generator. With `None`, the operating system provides the seed.
     pub seed: Option<u64>,
-    /// Checks every invariant after every apply batch.
+    /// Whether the state machine checks all invariants after each batch of applied entries.
     pub check_invariants: bool,
-    /// Measures memory and disk, in place of this machine's own.
+    /// Replaces the real measurement of memory use and free disk space.
     pub resources: Option<Measure>,
-    /// Storage for log and state; the data directory by default.
+    /// Simulated storage for the log and the state. With `None`, the node uses its data directory.
     pub storage: Option<SimulatedStorage>,
-    /// Time that is added to the installation of a snapshot.
+    /// Artificial delay added to the installation of each snapshot.
     pub install_time: Duration,
-    /// The repository of a node that has a `[backup]` section; the configured one by default.
+    /// Replaces the backup repository that the `[backup]` section configures. Ignored without that section.
     pub repository: Option<Repository>,
 }
 
@@ -67,7 +67,7 @@ impl Default for Seams {
 }
 
 impl Seams {
-    /// The source of all the node's own randomness.
+    /// Creates the node's random number generator, from `seed` if that is set.
     pub(crate) fn rng(&self) -> StdRng {
         self.seed.map_or_else(rand::make_rng, StdRng::seed_from_u64)
     }

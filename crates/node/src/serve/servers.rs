@@ -1,4 +1,4 @@
-//! The three servers of a node.
+//! A node's three servers: gRPC for clients, gRPC for peers, and HTTP for health checks and metrics.
 
 use super::health::Readiness;
 use super::{Seams, descriptors, http};
@@ -22,41 +22,43 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
-/// Connections of other nodes: three each, besides dead ones that are not noticed yet, and nodes that are about to
-/// join.
+/// Maximum number of connections on the peer port. Each peer needs only a few; the rest is for dead connections that
+/// are not detected yet, and for nodes that are about to join.
 const PEER_CONNECTIONS: u32 = 256;
 const HTTP_CONNECTIONS: u32 = 64;
 const OTHER_CONNECTIONS: u32 = PEER_CONNECTIONS + HTTP_CONNECTIONS;
-/// Bytes that every HTTP/2 connection begins with; HTTP/1 connections have a limit of their own for the head.
+/// Bytes that a new connection must send promptly or be closed: the HTTP/2 preface, or for HTTP/1 a single byte, since
+/// that server has its own limit for the request head.
 const HTTP2_HELLO_BYTES: usize = 24;
 const HTTP1_HELLO_BYTES: usize = 1;
-/// Calls and streams of all clients at once, for each connection they may have. Our clients open one on each; the rest
-/// is for those that share one.
+/// The node-wide limit on concurrent client calls and streams is this number times the connection limit. Ordo's own
+/// clients open one stream per connection; the rest is for clients that share a connection.
 const CALLS_PER_CONNECTION: usize = 2;
-/// Calls of other nodes at once, in all and on one connection: a leader has one stream and few calls.
+/// Maximum number of concurrent calls from peers: in total and, below, per connection. A leader needs one stream and a
+/// few calls.
 const PEER_CALLS: usize = 512;
 const PEER_CALLS_PER_CONNECTION: u32 = 64;
-/// Divisor for the share of the node's memory that may hold incomplete frames of clients: an eighth. The limit for
-/// peers is enough for two leaders at once, one of which is about to learn that it no longer leads.
+/// Incomplete client frames may use the node's memory limit divided by this number. The budget for peers, below, is
+/// enough for two leaders at once, one of which has not yet learned that it was deposed.
 const PARTIAL_SHARE: u64 = 8;
 const PEER_PARTIAL_BYTES: usize = 3 * PEER_MESSAGE_BYTES_MAX;
-/// Most bytes of metadata in one call.
+/// Maximum size of one call's metadata (HTTP/2 headers), in bytes.
 const HEADER_BYTES_MAX: u32 = ordo_wire::token::REQUEST_HEAD_BYTES_MAX as u32;
-/// Size limits for clients in HTTP/2: a frame, one stream's window, one connection's window. Data that a connection has
-/// sent and nobody has read yet stays below the last one.
+/// HTTP/2 size limits for clients: the maximum frame size and, below, the stream and connection windows. The connection
+/// window bounds the unread data that one connection can buffer.
 const HTTP2_FRAME_BYTES_MAX: u32 = 64 * 1024;
 const STREAM_WINDOW_BYTES: u32 = PROGRESS_BYTES as u32;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
-/// Streams that a client opened and reset before they were handled, and those that we reset for its errors, before its
-/// connection is closed: this stops a flood of resets (CVE-2023-44487). h2 remembers 50 refused streams for a second;
-/// frames that arrive for others count as errors, too.
+/// Limits that close a connection during a flood of stream resets (CVE-2023-44487). The first counts streams that the
+/// client reset before they were handled; the second, streams that this node reset for the client's protocol errors. h2
+/// remembers only 50 refused streams, for a second, and frames that arrive for others count as errors too.
 const RESETS_MAX: usize = 64;
 const RESETS_OWN_MAX: usize = 256;
-/// Silence after which a client is probed, and the time that it has to answer.
+/// Idle time after which a client gets an HTTP/2 ping, and also the timeout for the response.
 const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(10);
 const OWN_DESCRIPTORS: &str = "the descriptors were made by our own build";
 
-/// The services that reflection and health report on.
+/// The public gRPC services, as listed by server reflection and accepted by the health service.
 pub(super) const SERVICES: [&str; 11] = [
     "ordo.v1.IngestService",
     "ordo.v1.OutcomeService",
@@ -78,7 +80,7 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// Addresses for clients, for other nodes, and of health and metrics.
+    /// Returns the bound addresses of the public, peer and HTTP ports, in that order.
     pub(super) fn addresses(&self) -> (SocketAddr, SocketAddr, SocketAddr) {
         (self.public.address, self.peer.address, self.http.address)
     }
@@ -114,7 +116,8 @@ async fn one(
 pub(super) struct Tasks(pub(super) JoinSet<Result<(), ServeError>>);
 
 impl Tasks {
-    /// Boxes the future, so that tokio's task is compiled once for all of them.
+    /// Spawns `task`. The future is boxed, so that tokio's task code is instantiated once rather than for each type of
+    /// future.
     pub(super) fn spawn(
         &mut self,
         task: impl Future<Output = Result<(), ServeError>> + Send + 'static,
@@ -123,19 +126,19 @@ impl Tasks {
     }
 }
 
-/// Everything needed to stop the servers.
+/// The tasks, cancellation tokens and connection trackers needed to stop the node's servers.
 pub(super) struct Servers {
-    /// The tasks of the servers, and those that run beside them. The server for other nodes has its own token, since
-    /// consensus is needed longer.
+    /// The public and HTTP servers, and the background tasks. The peer server is kept apart in `peer_task`, because
+    /// Raft needs that server until later in the shutdown.
     pub(super) tasks: Tasks,
     pub(super) peer_task: Tasks,
-    /// Ends `tasks`; after [`Context::stop`], which ends the streams.
+    /// Stops `tasks`. Canceled after [`Context::stop`], which ends the clients' streams.
     pub(super) closing: CancellationToken,
     pub(super) peers_closing: CancellationToken,
     pub(super) open: [ConnectionTracker; 3],
 }
 
-/// Starts the servers; they stop when their token is cancelled and their calls have finished.
+/// Starts the three servers. Each stops once its token is canceled and its calls have finished.
 pub(super) fn spawn(context: &Arc<Context>, listeners: Listeners, log: &Log) -> Servers {
     let mut tasks = Tasks::default();
     let mut peer_task = Tasks::default();
@@ -203,12 +206,14 @@ fn serve_clients(
     open
 }
 
-/// Describes the public services for reflection. Many tools still speak only its version v1alpha.
+/// Returns a builder for gRPC server reflection of the public services. The caller builds both v1 and v1alpha, because
+/// many tools support only the latter.
 fn reflection() -> tonic_reflection::server::Builder<'static> {
     let mut reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(ordo_wire::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
-    // The peers' service is in the descriptors too, and not here.
+    // List the services explicitly, because the descriptors also contain the peer service, which this port does not
+    // serve.
     for service in SERVICES.into_iter().chain(["grpc.health.v1.Health"]) {
         reflection = reflection.with_service_name(service);
     }
@@ -265,7 +270,7 @@ fn serve_peers(
     open
 }
 
-/// Starts the server of health and metrics.
+/// Starts the HTTP server for health checks and metrics.
 fn serve_pages(
     readiness: Readiness,
     log: &Log,

@@ -1,5 +1,5 @@
-//! Keeps a node from opening its storage on a full disk. The first write would fail, and a failed write ends the process
-//! with a status after which a service manager does not restart it.
+//! Keeps a node from opening its storage on a full disk. The first write would fail, and a failed write ends the
+//! process with an exit status that tells the service manager not to restart the node.
 
 use crate::config::Config;
 use crate::identity;
@@ -8,17 +8,18 @@ use ordo_storage::{StateStore, disk_free_bytes};
 use std::path::Path;
 use std::time::Duration;
 
-/// Enough for the files that opening the storage writes, and for a vote.
+/// Minimum free disk space to start a node, in bytes: enough for the files written when the storage is opened, and for
+/// a vote.
 const START_BYTES_MIN: u64 = 1 << 20;
 const MEASURE_EVERY: Duration = Duration::from_millis(500);
 
-/// Waits until the disk of the data directory has the space to start a node, and logs that meanwhile.
+/// Waits until the data directory's disk has enough free space to start a node, and logs errors while waiting.
 pub async fn wait_for_space(config: &Config) {
     let mut throttle = LogThrottle::default();
     if let Ok(..START_BYTES_MIN) = disk_free_bytes(&config.data_dir) {
         remove_leftovers(&config.data_dir);
     }
-    // The start reports a directory that cannot be examined.
+    // If the free space cannot be measured, stop waiting. Starting the node will report the problem with the directory.
     while let Ok(free_bytes @ ..START_BYTES_MIN) = disk_free_bytes(&config.data_dir) {
         if throttle.may_log() {
             tracing::error!(
@@ -32,7 +33,8 @@ pub async fn wait_for_space(config: &Config) {
     }
 }
 
-/// Frees the space that crashes have left occupied, unless the directory is no node's, or another process is using it.
+/// Deletes files left behind by crashes. Does nothing if `data_dir` is not a node's data directory or is locked by
+/// another process.
 fn remove_leftovers(data_dir: &Path) {
     if let Ok(Some(_)) = identity::read(data_dir)
         && let Ok(_lock) = identity::lock(data_dir)

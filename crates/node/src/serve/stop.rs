@@ -1,4 +1,4 @@
-//! Stops a node.
+//! Shuts a node down, gracefully or after a fatal failure.
 
 use super::servers::Servers;
 use super::storage::Threads;
@@ -12,19 +12,19 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-/// Time that another node has to take over leadership.
+/// Timeout for the leadership transfer during a graceful shutdown.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(3);
-/// Time that streams and calls have to end.
+/// Timeout for open streams and calls to finish during a graceful shutdown.
 const DRAIN_WITHIN: Duration = Duration::from_secs(6);
-/// Time that consensus has to end.
+/// Timeout for openraft to shut down.
 const RAFT_WITHIN: Duration = Duration::from_secs(5);
-/// Time that the task behind a connection has to notice that it is closed.
+/// Timeout for connection tasks to exit after their connections are forcibly closed.
 const CUT_WITHIN: Duration = Duration::from_secs(1);
-/// Time that blocking work has to end, after everything else has.
+/// Timeout for the runtime's blocking tasks to finish, as the last step of a shutdown.
 const RUNTIME_WITHIN: Duration = Duration::from_secs(5);
 
-/// Shuts `runtime` down after [`serve`](super::serve), whatever its result, and waits until the state is closed: to be
-/// called before `main` returns (see [`wait_before_exit`]).
+/// Shuts `runtime` down and waits until the state store is closed (see [`wait_before_exit`]). Call this after
+/// [`serve`](super::serve), whatever the result, and before `main` returns.
 pub fn leave(runtime: Runtime) {
     runtime.shutdown_timeout(RUNTIME_WITHIN);
     if !wait_before_exit() {
@@ -33,7 +33,7 @@ pub fn leave(runtime: Runtime) {
 }
 
 impl ServeHandle {
-    /// Waits for a failure that the node can't survive: a disk that refuses, damage, a stopped server or consensus.
+    /// Waits for a fatal failure of the node: a disk error, damaged data, or a server or Raft that has stopped.
     pub async fn failed(&mut self) -> ServeError {
         let Servers {
             tasks, peer_task, ..
@@ -47,10 +47,11 @@ impl ServeHandle {
         });
         tokio::select! {
             biased;
-            // The store can also go away without a failure; what else went away shows in the tasks.
+            // This channel also closes without an error if the store is dropped. The failing task then reports the
+            // cause.
             Ok(error) = &mut self.failure => error,
             error = &mut tasks_failed => match error {
-                // If the disk stopped consensus, the disk's own error explains it better.
+                // If a disk error stopped Raft, report the disk's error, which is more informative.
                 error @ (ServeError::Raft(_) | ServeError::Storage(_)) => {
                     let log = self.log.failure().map(storage_failed);
                     log.or_else(|| self.failure.try_recv().ok()).unwrap_or(error)
@@ -76,11 +77,10 @@ impl ServeHandle {
         }
     }
 
-    /// Stops the node in good order: leadership goes to another node, streams end, and work in progress reaches the
-    /// disk.
+    /// Stops the node gracefully: transfers leadership, ends the streams, and flushes work in progress to disk.
     ///
     /// # Errors
-    /// When the disk refuses at the end; nothing acknowledged is lost even then.
+    /// If the final writes to disk fail. No acknowledged data is lost even then.
     pub async fn shutdown(mut self) -> Result<(), ServeError> {
         tracing::info!("this node is stopping");
         self.context.stopping.cancel();
@@ -107,7 +107,7 @@ impl ServeHandle {
         self.end().await
     }
 
-    /// Stops at once, as after a failure, without a transfer of leadership and without waiting.
+    /// Stops the node immediately, as after a failure, without transferring leadership or draining calls.
     pub async fn abandon(self) {
         self.context.stop.cancel();
         self.servers.closing.cancel();
@@ -118,7 +118,7 @@ impl ServeHandle {
 
     async fn end(mut self) -> Result<(), ServeError> {
         self.servers.tasks.0.shutdown().await;
-        // A failure here either ended the node already, or no longer matters.
+        // An error here has either been reported as the node's failure already, or no longer matters.
         let _ = timeout(RAFT_WITHIN, self.context.raft.shutdown()).await;
         self.servers.peers_closing.cancel();
         self.servers.peer_task.0.shutdown().await;
@@ -140,7 +140,7 @@ impl ServeHandle {
         self.context.raft.is_leader()
     }
 
-    /// The state shared by the services; for tests.
+    /// Returns the context shared by the services; for tests.
     #[must_use]
     pub fn context(&self) -> &std::sync::Arc<crate::context::Context> {
         &self.context

@@ -1,4 +1,4 @@
-//! Storage of a node's log and state, and what drives it: files, RocksDB and threads, or a simulation's substitutes.
+//! Opens a node's log and state store: on files, RocksDB and threads, or on a simulation's substitutes.
 
 use super::storage_failed;
 use crate::config::Config;
@@ -15,18 +15,18 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Time without a write to the log after which the disk is tried.
+/// Idle time after which the log writer probes the disk, so that a hung disk is detected without traffic.
 const DISK_PROBE_AFTER: Duration = Duration::from_secs(1);
 
-/// A simulation's disk and map, driven by tasks.
+/// Simulated storage for the log and the state, driven by async tasks instead of threads.
 pub struct SimulatedStorage {
-    /// The log's directory.
+    /// The simulated directory that holds the log's files.
     pub disk: Arc<dyn Disk>,
-    /// Layout of the log.
+    /// The options with which the log is opened, such as the segment size.
     pub log: LogOptions,
-    /// Returns the time that the next group of writes takes, with its sync.
+    /// Returns the simulated duration of the next group of log writes, including the sync.
     pub delay: Box<dyn FnMut() -> Duration + Send>,
-    /// The part of the state that survives a crash.
+    /// Provides the simulated storage engine, which holds the part of the state that survives a crash.
     pub state: Arc<dyn EngineFactory>,
 }
 
@@ -38,14 +38,14 @@ impl fmt::Debug for SimulatedStorage {
     }
 }
 
-/// The threads of a node that is not simulated.
+/// The machine thread and the log writer thread of a real, non-simulated node.
 pub(super) struct Threads {
     machine: JoinHandle<()>,
     log: LogThread,
 }
 
 impl Threads {
-    /// Waits until both have ended, after the machine was stopped and the log closed.
+    /// Joins both threads. The state machine must have been stopped and the log closed.
     pub(super) fn join(self) -> Result<(), ServeError> {
         let ended = self.machine.join();
         self.log.join();
@@ -53,18 +53,18 @@ impl Threads {
     }
 }
 
-/// Log and state, opened and checked against each other.
+/// A node's log and state store, opened and checked for consistency with each other.
 pub(super) struct OpenedStorage {
     pub(super) raft_log: RaftLog,
     pub(super) log: Log,
-    /// `None` where a task writes.
+    /// The log writer thread; `None` in a simulation, where an async task writes the log.
     pub(super) log_thread: Option<LogThread>,
     pub(super) store: StateStore,
-    /// The first failure of the store.
+    /// Receives the first failure of the state store.
     pub(super) failure: oneshot::Receiver<ServeError>,
 }
 
-/// Opens log and state, and begins to drive the log.
+/// Opens the log and the state store, and starts the log writer.
 pub(super) async fn open_storage(
     config: &Config,
     identity: &Identity,
@@ -77,10 +77,11 @@ pub(super) async fn open_storage(
     };
     let (log, log_thread, store, mut raft_log) = match simulated {
         None => {
-            // A simulation does not depend on this machine's disk.
+            // Only a real node derives limits from the disk, because a simulation must not depend on the host.
             let limits = DiskLimits::of(config);
             let options = StoreOptions {
-                // Half of it: where ingest is refused for lack of space, a node can still come back.
+                // Half the threshold for ingest, so that a node can still receive a snapshot and rejoin while ingest is
+                // refused for lack of space.
                 disk_free_bytes_min: config.limits.disk_free_bytes / 2,
                 compaction_margin_bytes: 2 * limits.segment,
                 state_memory_bytes_max: config.limits.memory_bytes,
@@ -113,7 +114,7 @@ pub(super) async fn open_storage(
         }
     };
     let (report, failure) = oneshot::channel();
-    // The first failure is the one to report; later ones follow from it.
+    // Only the first failure is reported, because later ones are its consequences.
     store.on_failure(move |error| {
         let _ = report.send(storage_failed(error));
     });
@@ -131,7 +132,7 @@ pub(super) async fn open_storage(
     })
 }
 
-/// Drives the machine: on a thread where the log has one, otherwise as a task.
+/// Starts the state machine's loop: on its own thread if the log has a thread, and otherwise as an async task.
 pub(super) fn drive<O: Observer>(
     machine: MachineLoop<O>,
     log: Option<LogThread>,

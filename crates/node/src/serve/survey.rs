@@ -6,7 +6,8 @@ use crate::metrics::Survey;
 use std::sync::Arc;
 
 impl Survey {
-    /// Asks the machine thread about all interfaces. `None` on a node that does not lead.
+    /// Collects the metrics of all interfaces from the machine thread, in slices. Returns `None` if this node is not
+    /// the leader.
     pub(super) async fn make(context: &Context) -> Option<Self> {
         let mut survey = Self::new(context.admission.dead_letter_cap.allowed());
         let mut next = Some(Arc::from(""));

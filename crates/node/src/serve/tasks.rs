@@ -1,4 +1,4 @@
-//! The tasks that run beside the servers.
+//! Starts a node's background tasks.
 
 use super::hand_over::{self, Cause};
 use super::servers::{Servers, Tasks};
@@ -17,13 +17,13 @@ use ordo_storage::log::Log;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// What has to run for proposals to be made and for the leader's loops to wake.
+/// The background tasks that write proposals to the log and fire the timers of the leader loops.
 pub(super) struct LoopTasks {
     pub(super) proposing: ProposerTask,
     pub(super) timers: Timers,
 }
 
-/// Starts the tasks, which end with the servers.
+/// Starts all background tasks, which stop together with the servers.
 pub(super) fn spawn(
     context: &Arc<Context>,
     log: &Log,
@@ -52,7 +52,7 @@ pub(super) fn spawn(
         )
         .map(Ok),
     );
-    // A simulation does not depend on this machine's disk.
+    // These tasks examine the real disk and files, on which a simulation must not depend.
     if context.store.driver() == Driver::Threads {
         tasks.spawn(write_backpressure::watch(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(checks::run(Arc::clone(context), closing.clone()).map(Ok));
@@ -90,8 +90,8 @@ pub(super) fn spawn(
     }
 }
 
-/// Starts the tasks that track the capacity of all nodes. A simulation may have its own measurements, since the usage
-/// of this machine says nothing about it.
+/// Starts the tasks that track the memory and disk space of all nodes, and compare their state hashes. A simulation can
+/// supply `measure`, because the host's usage says nothing about a simulated node.
 fn watch_resources(
     context: &Arc<Context>,
     log: &Log,
@@ -118,7 +118,8 @@ fn watch_resources(
             };
             tasks.spawn(monitor::watch(monitor, raft, closing.clone()).map(Ok));
         }
-        // The exchange also carries the status of backups.
+        // A simulation with backups needs the polls even without measurements, because they also carry the backup
+        // status.
         (None, _) if context.backups.is_some() => {}
         (None, _) => return,
     }

@@ -1,8 +1,8 @@
-//! Follows the TLS files, and proves that the nodes can still connect to each other.
+//! Reloads the TLS files when they change, and checks that new connections between nodes still work.
 //!
-//! Connections between nodes stay open for months, so they say nothing about the next one, which is needed only when
-//! a node has restarted. Each node therefore makes a new one to every other member regularly, and also tries new files
-//! with them before it uses those.
+//! Connections between nodes stay open for months, so a broken TLS setup would go unnoticed until a node restarts. Each
+//! node therefore regularly makes a test handshake with every other member, and also tests changed files against the
+//! members before using them.
 
 use crate::config::Config;
 use crate::context::Context;
@@ -17,13 +17,14 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// Interval between two handshakes with a member, while they succeed and while they fail.
+/// Interval between test handshakes with a member: while they succeed and, below, while they fail.
 const TRY_EVERY: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// Failures in a row from which one that is no refusal is reported.
+/// Number of consecutive failed test handshakes after which a timeout or connection error is reported. An explicit
+/// refusal is reported immediately.
 const FAILURES_REPORTED: u32 = 3;
 
-/// Never returns.
+/// Reloads changed TLS files and tests handshakes with the other members. Never returns.
 pub(super) async fn run(context: Arc<Context>) {
     tokio::join!(follow_files(&context), try_members(&context));
 }
@@ -33,7 +34,7 @@ async fn follow_files(context: &Context) {
     loop {
         sleep(RELOAD_EVERY).await;
         let connector = dialer.connector.clone();
-        // Blocking tasks fail only while the runtime shuts down.
+        // `spawn_blocking` fails only while the runtime shuts down.
         let Ok(mut files) =
             spawn_blocking(move || connector.map(|connector| connector.read_files())).await
         else {
@@ -51,13 +52,14 @@ async fn follow_files(context: &Context) {
     }
 }
 
-/// Why the peer port's TLS settings in `next`, which this node has not loaded, fail with a member.
+/// Tests the peer TLS settings of `next`, the configuration that a restart would load, against the other members.
+/// Returns an error text if a member would refuse the connection.
 pub(super) async fn objection_to_restart(context: &Context, next: &Config) -> Option<String> {
     let dialer = &*context.peers.dialer;
     if next.tls == dialer.tls {
         return None;
     }
-    // The repository's files have no part in this.
+    // Leave out the backup section, so that the repository's TLS files are not loaded.
     let next = Config {
         backup: None,
         ..next.clone()
@@ -76,7 +78,8 @@ pub(super) async fn objection_to_restart(context: &Context, next: &Config) -> Op
     Some(error.text)
 }
 
-/// Why the `renewed` files fail with a member with which those `in_use` may work. A member that is down has no say.
+/// Tests the `renewed` TLS files against each member. Returns an error if a handshake is refused with those files but
+/// not with the files `in_use`. Members that are down are ignored.
 async fn objection(
     (dialer, in_use): (&PeerDialer, Option<&Connector>),
     (trial, renewed): (&PeerDialer, &Connector),
@@ -120,7 +123,8 @@ async fn try_members(context: &Context) {
             .iter()
             .map(|(node_id, address)| dialer.try_handshake(connector, *node_id, address));
         for ((node_id, address), tried) in members.iter().zip(join_all(trials).await) {
-            // A node that does not answer on the open connections either is reported as down.
+            // Ignore connection errors for a node that does not answer polls on existing connections either, because
+            // that node is already reported as down.
             let is_up = context.resources.of(*node_id).is_some();
             match tried {
                 Err(error) if error.is_refusal() || is_up => {
@@ -140,7 +144,7 @@ async fn try_members(context: &Context) {
     }
 }
 
-/// The other members, with their peer addresses.
+/// Returns the peer addresses of the other members, by node id.
 fn others(context: &Context) -> BTreeMap<u64, String> {
     let metrics = context.raft.metrics();
     let metrics = metrics.borrow_watched();

@@ -1,4 +1,4 @@
-//! Watches consensus from beside it.
+//! Monitors openraft's metrics for changes of leader and membership, and for fatal errors.
 
 use crate::error::ServeError;
 use crate::raft::{Peers, Raft};
@@ -7,14 +7,16 @@ use openraft::errors::Fatal;
 use ordo_storage::TypeConfig;
 use tokio_util::sync::CancellationToken;
 
-/// Logs changes of leadership, tells `peers` the members, and returns an error when consensus stops by itself.
+/// Logs changes of leader, and passes membership changes to the candidacy and batching logic in `peers`. Returns an
+/// error if Raft stops unexpectedly.
 pub(super) async fn watch_raft(
     raft: Raft,
     peers: Peers,
     closing: CancellationToken,
 ) -> Result<(), ServeError> {
     let mut metrics = raft.server_metrics();
-    // Only read at the end: these change several times for each entry.
+    // The full metrics change several times per log entry, so they are read only after Raft has stopped, to get the
+    // error.
     let all = raft.metrics();
     let mut last = None;
     loop {

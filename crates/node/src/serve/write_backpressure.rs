@@ -1,16 +1,17 @@
-//! Watches whether the state's disk keeps up, so that ingest is refused before changes that wait for it take too much
-//! memory: a refused message comes again, and reports and acknowledgements need little.
+//! Refuses ingest while the state store's disk falls behind, before unflushed changes take too much memory. Only ingest
+//! is refused, because producers retry, and reports and acknowledgments need little memory.
 
 use crate::context::Context;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Interval between two looks at the disk. Less than a table of changes is written in that time.
+/// Interval between checks of whether the disk keeps up. Short enough that less than one write buffer fills between two
+/// checks.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Tells admission control when the disk does not keep up, and keeps compactions within its free space, until `stop` is
-/// cancelled.
+/// Tells admission control when the disk falls behind, and keeps compactions within the free disk space, until `stop`
+/// is canceled.
 pub(super) async fn watch(context: Arc<Context>, stop: CancellationToken) {
     let mut was_behind = false;
     loop {
@@ -19,7 +20,7 @@ pub(super) async fn watch(context: Arc<Context>, stop: CancellationToken) {
             () = stop.cancelled() => return,
             () = context.tick(EVERY) => {}
         }
-        // While RocksDB takes a new table file it answers nobody, and an async thread must not wait for that.
+        // RocksDB blocks these calls while installing a new table file, so they must not run on an async thread.
         let asked = context.store.clone();
         let behind = tokio::task::spawn_blocking(move || {
             asked.regulate_compaction();
@@ -27,7 +28,7 @@ pub(super) async fn watch(context: Arc<Context>, stop: CancellationToken) {
         })
         .await;
         let Ok((behind, (flushed_bytes, has_work))) = behind else {
-            // The runtime is ending.
+            // The runtime is shutting down.
             return;
         };
         context.peers.liveness.flushed(flushed_bytes, has_work);

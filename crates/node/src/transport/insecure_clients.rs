@@ -1,4 +1,4 @@
-//! Tracks the clients that would be refused if TLS and roles were required.
+//! Tracks the clients that would be refused if TLS and authentication were required, so that the status can list them.
 
 use ordo_wire::v1;
 use std::collections::BTreeMap;
@@ -7,17 +7,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time for which a closed connection stays listed.
+/// Time for which a client stays listed after its last connection closes.
 const LISTED_FOR: Duration = Duration::from_secs(300);
-/// Number of groups above which closed connections are forgotten. The connection limit bounds the open ones.
+/// Number of client groups above which groups without open connections are evicted. The connection limit bounds the
+/// groups with open connections.
 const GROUPS_MAX: usize = 4_096;
-/// Least time between two searches for outdated groups.
+/// Minimum interval between scans for expired client groups.
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
-/// Limits on the listing: its groups, and the characters of an identity.
+/// Limits on the list in the status: the number of client groups and, below, the characters shown of an identity.
 const LISTED_MAX: usize = 100;
 const IDENTITY_CHARS_MAX: usize = 255;
 
-/// The connections of one port that use plaintext or have no identity.
+/// The connections on one port that use plaintext or are unauthenticated, grouped by IP address, use of TLS and
+/// identity.
 #[derive(Debug, Default)]
 pub(crate) struct InsecureClients(Mutex<Groups>);
 
@@ -40,7 +42,7 @@ struct Group {
     closed_at: Option<Instant>,
 }
 
-/// One connection's part in [`InsecureClients`]. The connection counts as closed when this is dropped.
+/// One connection's registration in [`InsecureClients`]. Dropping this value marks the connection as closed.
 #[derive(Debug)]
 pub(crate) struct TrackedClient {
     clients: Arc<InsecureClients>,
@@ -50,7 +52,7 @@ pub(crate) struct TrackedClient {
 }
 
 impl InsecureClients {
-    /// Begins to track a connection. It is not listed before its first call.
+    /// Starts tracking a connection. The connection is not listed until its first call.
     pub(crate) fn track(
         self: &Arc<Self>,
         address: Option<IpAddr>,
@@ -64,7 +66,8 @@ impl InsecureClients {
         }
     }
 
-    /// The first groups, those with open connections first, and the number of the others.
+    /// Returns up to `LISTED_MAX` client groups, starting with those that have open connections, and the number of
+    /// groups omitted.
     pub(crate) fn list(&self) -> (Vec<v1::InsecureClient>, u32) {
         let mut groups = self.groups();
         groups.all.retain(|_, group| group.is_listed());
@@ -98,7 +101,8 @@ impl Group {
 }
 
 impl Groups {
-    /// Takes a connection out of its group, because it was closed or now belongs elsewhere.
+    /// Removes a connection from the group `key`. `closed_at` is when the connection closed, or `None` if only its
+    /// identity changed.
     fn leave(&mut self, key: &Key, closed_at: Option<Instant>) {
         let is_due = self.pruned_at.is_none_or(|at| at.elapsed() >= PRUNE_EVERY);
         if self.all.len() > GROUPS_MAX && is_due {
@@ -118,7 +122,8 @@ impl Groups {
 }
 
 impl TrackedClient {
-    /// Notes a call. It takes the shared lock only if the connection changes its group.
+    /// Records a call made with `identity`, and moves the connection to the matching group. Takes the shared lock only
+    /// if the group changes.
     pub(crate) fn saw_call(&self, identity: Option<&Arc<str>>) {
         let is_insecure = self.plaintext || identity.is_none();
         let mut listed_as = self

@@ -1,7 +1,8 @@
-//! Tells a dead connection between nodes from a slow one, by the bytes that arrive on it.
+//! Distinguishes a dead connection between nodes from a slow one, by whether any bytes arrive.
 //!
-//! HTTP/2's keep-alive cannot: on a narrow link its ping waits behind megabytes of entries. So pings only keep an idle
-//! connection from being silent, and a node that receives a long request reports that to the sender.
+//! HTTP/2's keep-alive cannot do that, because on a slow link a ping queues behind megabytes of log entries. So pings
+//! serve only to generate traffic on an idle connection, and a node that is receiving a long request sends progress
+//! reports to the sender.
 
 use futures_util::{Stream, StreamExt, stream};
 use ordo_tls::Io;
@@ -14,19 +15,21 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-/// Silence on a connection after which it is pinged.
+/// Idle time after which a connection between nodes is pinged.
 pub(crate) const PING_AFTER: Duration = Duration::from_secs(1);
-/// Time for the response to a ping on a connection that is not silent: a full window at 500 kbit/s.
+/// Timeout for the response to a ping, which matters only while other bytes keep arriving. Long enough to send a full
+/// HTTP/2 window at 500 kbit/s.
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(300);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Checks in a row without a byte after which a connection is dead. This limits how long a node lags behind on a
-/// connection that a partition has left half open.
+/// Number of consecutive checks without a received byte after which a connection counts as dead. Bounds how long a node
+/// lags because a partition left a connection half open.
 const SILENT_CHECKS_MAX: u32 = 4;
-/// Time without a response after which a receiver reports that bytes arrive, and their least number: more than pings have.
+/// A receiver that has sent no response for this long reports that bytes are arriving, provided that at least
+/// `REPORTED_BYTES_MIN` arrived in that time. That minimum is more than pings alone account for.
 const REPORT_AFTER: Duration = Duration::from_millis(250);
 pub(crate) const REPORTED_BYTES_MIN: u64 = 1_024;
 
-/// The number of bytes that have arrived on a connection. Clones share it.
+/// Counts the bytes received on a connection. Clones share the counter.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Arrivals(Arc<AtomicU64>);
 
@@ -35,8 +38,8 @@ impl Arrivals {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Adds a `report` to `responses` whenever there has been none for a while, although bytes have arrived.
-    /// It gets the time at which that while began, and may find nothing to report.
+    /// Interleaves progress reports into `responses`. Whenever `REPORT_AFTER` passes without a response although bytes
+    /// have arrived, `report` is called with the start of that period, and may return an item to insert.
     pub(crate) fn reported_in<T>(
         self,
         responses: impl Stream<Item = T>,
@@ -64,14 +67,15 @@ impl Arrivals {
     }
 }
 
-/// A connection that fails when nothing arrives on it for some seconds.
+/// Wraps a connection between nodes, and fails its I/O once no byte has arrived for a few seconds.
 pub(crate) struct KeptAlive {
     io: Box<dyn Io>,
     arrivals: Arrivals,
     check: Pin<Box<Sleep>>,
     silent_checks: u32,
-    /// What the checks have read, a little each second until [`PING_TIMEOUT`]. HTTP/2 stops reading while it cannot write
-    /// the response to a ping.
+    /// Bytes that the liveness checks have read, to be returned by the next reads. The checks read directly because
+    /// HTTP/2 stops reading while it cannot write a ping response. Grows by at most 1 KiB per second, until
+    /// [`PING_TIMEOUT`] closes the connection.
     read_ahead: Vec<u8>,
 }
 
@@ -97,7 +101,8 @@ impl KeptAlive {
         Poll::Ready(Ok(()))
     }
 
-    /// Passes on the result of an operation, unless that has to wait on a dead connection.
+    /// Returns `result` if the I/O operation is ready. While the operation is pending, runs the periodic checks, and
+    /// returns a timeout error once the connection counts as dead.
     fn unless_dead<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -106,7 +111,8 @@ impl KeptAlive {
         if result.is_ready() {
             return result;
         }
-        // The first check after a byte comes before a whole interval has passed.
+        // `<=` allows one extra check, because the first check after a received byte comes after less than a full
+        // interval.
         while self.silent_checks <= SILENT_CHECKS_MAX {
             ready!(self.check.as_mut().poll(cx));
             self.check.as_mut().reset(Instant::now() + CHECK_EVERY);

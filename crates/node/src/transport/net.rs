@@ -1,4 +1,4 @@
-//! Connections: dials, accepts and limits them. Simulations bring their own.
+//! Dials, accepts and limits network connections. Simulations substitute their own transport for TCP.
 
 pub use ordo_tls::Io;
 
@@ -27,21 +27,24 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-/// Time in which a client must send its protocol's first bytes; also the interval between two looks at a connection.
+/// Timeout for a new client to send the first bytes of its protocol. Also the interval between checks of a connection's
+/// other timeouts.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
-/// Time that a connection may be open without a call. Clients reconnect when they need to.
+/// Time without a call after which a connection is closed. Clients reconnect when they need to.
 const IDLE: Duration = Duration::from_secs(300);
-/// The same while all connections are taken, so that idle ones can't keep the others out for ever.
+/// The idle timeout while the connection limit is reached, so that idle connections cannot keep new clients out.
 const IDLE_WHEN_FULL: Duration = Duration::from_secs(10);
-/// Time that data written to a client may wait in the network: after that the client is gone, or does not mean to read.
+/// Time for which a write to a client may stay blocked. After that, the client is presumed dead or not reading, and the
+/// connection is closed.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(30);
-/// Pause after `accept` failed. Descriptors are freed as connections end, not by asking again at once.
+/// Pause after `accept` fails. An immediate retry would spin, because file descriptors are freed only as connections
+/// end.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Bytes read from a connection in a row after which other tasks run. HTTP/2 would read its whole window at once, which
-/// takes milliseconds.
+/// Number of bytes read from a connection without blocking, after which the task yields. Otherwise HTTP/2 would read a
+/// whole window at once, which takes milliseconds.
 const READ_IN_A_ROW_BYTES: usize = 64 * 1024;
 
-/// A connection and the address of its peer, where that is known.
+/// An accepted connection and its remote address, if known.
 pub type Accepted = (Box<dyn Io>, Option<SocketAddr>);
 
 /// Stream of accepted connections.
@@ -53,11 +56,12 @@ pub trait Dial: Send + Sync + 'static {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 }
 
-/// Dials TCP.
+/// Opens TCP connections.
 #[derive(Debug)]
 pub struct TcpDial;
 
-/// A new leader opens new connections, so a failover must not depend on DNS.
+/// Resolves a `host:port` address through a caching resolver. A new leader opens new connections, so a failover must
+/// not depend on DNS being available.
 async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::system);
     if let Ok(numeric) = address.parse() {
@@ -91,9 +95,9 @@ impl Dial for TcpDial {
 
 /// A source of incoming connections, and the address that was bound.
 pub struct Listening {
-    /// The address to announce; with port 0 configured, the one that the system chose.
+    /// The bound address. If port 0 was configured, this has the port that the operating system chose.
     pub address: SocketAddr,
-    /// The connections.
+    /// The stream of accepted connections.
     pub incoming: Incoming,
 }
 
@@ -109,15 +113,15 @@ impl Listening {
     /// Listens on `address`.
     ///
     /// # Errors
-    /// When the port is taken, or the address is not one of this machine.
+    /// If the port is in use, or the address does not belong to this machine.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         Self::on(TcpListener::bind(address).await?)
     }
 
-    /// Takes over a listener.
+    /// Wraps a TCP listener that is already bound.
     ///
     /// # Errors
-    /// When the operating system can't tell its address.
+    /// If the listener's local address cannot be determined.
     pub fn on(listener: TcpListener) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let incoming = futures_util::stream::unfold(listener, |listener| async move {
@@ -133,12 +137,14 @@ impl Listening {
         })
     }
 
-    /// Limits the source to `connections` at once: the next one waits until one is closed. A connection is closed when
-    /// its first `hello_bytes` take longer than 10 s, when it has no call for 5 minutes (10 s while all are taken), and
-    /// when its client reads nothing of what is written for 30 s; so a silent client can't keep the others out. The
-    /// second value returned closes all connections.
+    /// Returns a stream of at most `connections` concurrent connections, and a tracker that can close them all. At the
+    /// limit, a new connection waits until another one closes.
     ///
-    /// With TLS a connection counts from before its handshake, and is yielded after it.
+    /// So that silent clients cannot keep others out, a connection is closed if its first `hello_bytes` bytes take
+    /// longer than 10 s, if it has no call for 5 minutes (10 s at the limit), or if the client reads nothing that is
+    /// written for 30 s.
+    ///
+    /// With TLS, a connection counts toward the limit during the handshake, and is yielded afterward.
     pub(crate) fn bounded(
         self,
         connections: u32,
@@ -198,12 +204,12 @@ impl Listening {
     }
 }
 
-/// Accepts connections, as many as the limit allows.
+/// Accepts connections up to the connection limit.
 struct ConnectionAcceptor {
     address: SocketAddr,
     incoming: Incoming,
     permits: Arc<Semaphore>,
-    /// True while all connections are taken.
+    /// True while the connection limit is reached.
     full: Arc<AtomicBool>,
     full_throttle: LogThrottle,
     error_throttle: LogThrottle,
@@ -228,7 +234,8 @@ impl ConnectionAcceptor {
         loop {
             match self.incoming.next().await? {
                 Ok((io, address)) => return Some((io, address, permit)),
-                // Out of file descriptors, or a peer that left at once: neither is a reason to stop listening.
+                // The process is out of file descriptors, or the client disconnected immediately. Neither is a reason
+                // to stop listening.
                 Err(error) => {
                     if self.error_throttle.may_log() {
                         tracing::warn!(address = %self.address, %error, "cannot accept a connection");
@@ -249,8 +256,8 @@ pub struct ConnectionTracker {
 }
 
 impl ConnectionTracker {
-    /// Closes all connections, and waits until their tasks have let go of them, at most for `limit`. The server must
-    /// have stopped accepting new ones.
+    /// Closes all connections, and waits up to `limit` until their tasks have dropped them. The server must have
+    /// stopped accepting connections.
     pub async fn cut(self, limit: Duration) {
         self.cut.cancel();
         if timeout(limit, self.permits.acquire_many(self.connections))
@@ -262,17 +269,18 @@ impl ConnectionTracker {
     }
 }
 
-/// An accepted connection that counts against the limit until it is closed.
+/// An accepted connection, which enforces the timeouts and counts toward the connection limit until dropped.
 pub struct Connection {
     io: Box<dyn Io>,
     remote: Remote,
-    /// Bytes that must still arrive before the client counts as speaking.
+    /// Number of the protocol's initial bytes that the client has yet to send. The connection is closed if they do not
+    /// arrive in time.
     hello: usize,
-    /// Bytes read since a read last had to wait.
+    /// Bytes read since the last time that a read was pending or the task yielded.
     read_in_a_row: usize,
-    /// Time of the next look at the connection.
+    /// Timer for the next check of this connection's timeouts.
     look: Pin<Box<Sleep>>,
-    /// Time since which the client has read nothing of what is written.
+    /// When the current write became blocked because the client is not reading; `None` if no write is blocked.
     unwritten_since: Option<Instant>,
     full: Arc<AtomicBool>,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -288,24 +296,25 @@ impl fmt::Debug for Connection {
     }
 }
 
-/// The peer of a call's connection.
+/// Information about a connection and its remote end, which is attached to every call on the connection.
 #[derive(Clone, Debug)]
 pub struct Remote {
     /// The connection's number, unique on its port while the node runs.
     pub id: u64,
-    /// Whether it uses TLS, and its verified certificate.
+    /// Whether the connection uses TLS, and the remote end's verified certificate.
     pub session: Session,
-    /// Its address, where that is known.
+    /// The remote address, if known.
     pub address: Option<SocketAddr>,
-    /// The calls on the connection.
+    /// Tracks the calls in progress on the connection, for the idle timeout.
     pub activity: Arc<Activity>,
-    /// Counted only on the peer port.
+    /// The number of bytes received on the connection. Counted only on the peer port.
     pub(crate) arrivals: Arrivals,
     tracked: Option<Arc<TrackedClient>>,
 }
 
 impl Remote {
-    /// Notes a call other than a health check, and who made it, for the status's list of insecure clients.
+    /// Records a call and the caller's identity, for the list of insecure clients in the status. Not used for health
+    /// checks.
     pub fn saw_call(&self, identity: Option<&Arc<str>>) {
         if let Some(tracked) = &self.tracked {
             tracked.saw_call(identity);
@@ -334,7 +343,7 @@ impl Remote {
     }
 }
 
-/// Tracks the calls on one connection: one that stays without any is closed.
+/// Tracks the calls in progress on one connection, so that an idle connection can be closed.
 #[derive(Debug)]
 pub struct Activity(Mutex<Calls>);
 
@@ -349,12 +358,12 @@ impl Activity {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A call begins.
+    /// Records the start of a call.
     pub fn begin(&self) {
         self.calls().open += 1;
     }
 
-    /// A call has ended.
+    /// Records the end of a call, and restarts the idle timer.
     pub fn end(&self) {
         let mut calls = self.calls();
         calls.open -= 1;
@@ -376,19 +385,20 @@ impl Connected for Connection {
 }
 
 impl Connection {
-    /// Makes it a connection from another node, which is never silent.
+    /// Adds dead-connection detection (`keep_alive.rs`). Only for connections from other nodes, whose pings keep a
+    /// healthy connection from ever being silent.
     pub(crate) fn kept_alive(mut self) -> Self {
         self.io = Box::new(KeptAlive::new(self.io, self.remote.arrivals.clone()));
         self
     }
 
-    /// The connection's peer.
+    /// Returns information about the connection's remote end.
     #[must_use]
     pub const fn remote(&self) -> &Remote {
         &self.remote
     }
 
-    /// Resolves to an error once the connection has to be closed.
+    /// Polls the connection's timeouts, and returns an error once one has expired.
     fn overdue(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             ready!(self.look.as_mut().poll(cx));
@@ -414,7 +424,8 @@ impl Connection {
         }
     }
 
-    /// Takes note of a write's result; a write that stays pending for too long becomes an error.
+    /// Passes on the result of a write, and tracks how long writes have been blocked. A write that stays pending for
+    /// too long becomes an error.
     fn wrote<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -441,7 +452,8 @@ impl AsyncRead for Connection {
         }
         if self.read_in_a_row >= READ_IN_A_ROW_BYTES {
             self.read_in_a_row = 0;
-            // Unlike a task that wakes itself, one that yields goes on only after the other sockets were looked at.
+            // Use `yield_now` rather than a self-wake, because the runtime then polls the other sockets before resuming
+            // this task.
             ready!(pin!(yield_now()).poll(cx));
         }
         let before = buffer.filled().len();
@@ -473,7 +485,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // TLS writes a last record.
+        // A shutdown can block like any write, because TLS sends a final record.
         let closed = Pin::new(&mut self.io).poll_shutdown(cx);
         self.wrote(cx, closed)
     }

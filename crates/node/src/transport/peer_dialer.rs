@@ -1,4 +1,4 @@
-//! Connections to other nodes, whose certificates must have the names of the expected members.
+//! Opens connections to other nodes, and verifies that each node's certificate has the expected member's name.
 
 use super::net::{Dial, Io};
 use crate::config::TlsConfig;
@@ -12,21 +12,23 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
-/// Time for which a failure is reported. Members are dialed about once a second, which renews or clears it.
+/// Time for which a connection failure stays in the status. A failing member is dialed about once a second, which
+/// renews or clears the failure.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
 
-/// Time for each step of a trial, which nothing waits for.
+/// Timeout for each step of a test handshake. No real traffic waits for such a test.
 const TRIAL_STEP_WITHIN: Duration = Duration::from_secs(2);
 
 /// Dials the peer ports of other nodes.
 pub(crate) struct PeerDialer {
-    /// Makes the connections below TLS.
+    /// Opens the underlying connections, without TLS.
     pub(crate) plain: Arc<dyn Dial>,
     pub(crate) tls: TlsConfig,
     pub(crate) connector: Option<Arc<Connector>>,
-    /// `None` if failures are not reported.
+    /// The metrics for failed handshakes; `None` for a dialer that neither logs nor reports failures.
     metrics: Option<ConnectionMetrics>,
-    /// The last failed handshake with each node, until one succeeds.
+    /// The last connection failure for each node id. An entry is cleared by a later dial that has no handshake failure,
+    /// or after `REPORTED_FOR`.
     failures: Mutex<BTreeMap<u64, Failure>>,
 }
 
@@ -40,7 +42,8 @@ pub(crate) enum DialError {
 }
 
 impl DialError {
-    /// Returns true if an end has refused the other. Other failures also happen while a node stops or is overloaded.
+    /// Returns true if either end rejected the TLS handshake. Other failures, such as timeouts, also occur while a node
+    /// is stopping or overloaded.
     pub(crate) fn is_refusal(&self) -> bool {
         !matches!(self.cause(), None | Some(Cause::Timeout | Cause::Closed))
     }
@@ -60,7 +63,7 @@ struct Failure {
 }
 
 impl PeerDialer {
-    /// Without a `connector` all connections are plaintext.
+    /// Creates a dialer. Without a `connector`, all connections are plaintext.
     pub(crate) fn new(
         plain: Arc<dyn Dial>,
         tls: TlsConfig,
@@ -76,7 +79,7 @@ impl PeerDialer {
         })
     }
 
-    /// A dialer that reports no failure, for addresses at which no node needs to be.
+    /// Returns a copy of this dialer that reports no failures, for addresses at which there may be no node.
     pub(crate) fn quiet(&self) -> Arc<Self> {
         Arc::new(Self {
             plain: Arc::clone(&self.plain),
@@ -87,8 +90,8 @@ impl PeerDialer {
         })
     }
 
-    /// Connects to the node with this number at `address`. In mode optional it uses plaintext if the other node does
-    /// not speak TLS, but never after a certificate was refused.
+    /// Connects to the node `node_id` at `address`. In TLS mode `optional`, falls back to plaintext if the other node
+    /// does not speak TLS, but never after a certificate was refused.
     pub(crate) async fn dial(
         &self,
         node_id: u64,
@@ -120,8 +123,8 @@ impl PeerDialer {
         dialed
     }
 
-    /// Tries whether `connector` and the node accept each other, on a connection that is closed again. Nothing is
-    /// recorded. In mode optional a node that does not speak TLS passes.
+    /// Tests on a temporary connection whether `connector` and the node accept each other's certificates. Failures are
+    /// not recorded. In TLS mode `optional`, a node that does not speak TLS passes.
     pub(crate) async fn try_handshake(
         &self,
         connector: &Connector,
@@ -145,12 +148,12 @@ impl PeerDialer {
         }
     }
 
-    /// Stops reporting a failure with this node.
+    /// Clears the recorded connection failure for `node_id`.
     pub(crate) fn forget(&self, node_id: u64) {
         self.failures().remove(&node_id);
     }
 
-    /// A sentence for each node with which handshakes fail.
+    /// Returns a status problem for each node to which new connections fail.
     pub(crate) fn problems(&self, own_id: u64) -> Vec<ClusterProblem> {
         let sentence = |(node_id, Failure { address, error, .. }): (&u64, &Failure)| {
             let text =
@@ -163,7 +166,8 @@ impl PeerDialer {
         self.failures().iter().map(sentence).collect()
     }
 
-    /// Reports a failure, until a connection succeeds or none has been tried for a while.
+    /// Records a failed connection to `node_id`, and logs the failure if its cause is new. The status shows the failure
+    /// until a later dial clears it or `REPORTED_FOR` passes.
     pub(crate) fn failed(&self, node_id: u64, address: &str, error: DialError) {
         let Some(metrics) = &self.metrics else {
             return;
@@ -221,11 +225,12 @@ async fn handshake(
     }
 }
 
-/// Waits for a node's first byte and closes the connection. In TLS 1.3 a refusal of our certificate comes in its place.
+/// Confirms that the peer accepted this node's certificate, by waiting for the peer's first byte, and closes the
+/// connection. In TLS 1.3, a client learns of a rejected certificate only on its first read.
 async fn accepted(mut io: Box<dyn Io>) -> Result<(), HandshakeError> {
     let first_byte = async {
         io.read_u8().await?;
-        // The node has accepted us, however the connection ends.
+        // The peer has accepted the certificate, so an error on closing does not matter.
         let _ = io.shutdown().await;
         Ok::<_, io::Error>(())
     };

@@ -1,9 +1,9 @@
-//! Limits on requests that come in over gRPC, checked before anything is decoded.
+//! Limits on incoming gRPC requests, enforced before anything is decoded.
 //!
-//! tonic bounds the length of one message and nothing else, which is not enough: every stream may hold the beginning of
-//! a message of that length, a few bytes of protobuf may decode to a hundred times as many, and streams cost memory
-//! even when nothing is sent on them. So this layer counts calls, buffers incomplete messages itself (their bytes count
-//! against one budget of the node), and estimates a message's decoded size before it is passed on.
+//! tonic limits only the length of one message, which is not enough: every stream may hold a partial message of that
+//! length, a few bytes of protobuf may decode to a hundred times as many, and even idle streams cost memory. So this
+//! layer counts calls, buffers incomplete messages against a budget shared by all clients, and estimates each message's
+//! decoded size before passing the message on.
 
 mod decoded_size;
 mod partial;
@@ -29,15 +29,15 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-/// Length and compression flag before every gRPC message, in bytes.
+/// Size in bytes of the prefix of every gRPC message: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
-/// Time in which an incomplete message must end, or grow by [`PROGRESS_BYTES`], or its stream ends: about 280 kbit/s.
-/// Otherwise a client could hold its part of the budget for ever.
+/// An incomplete message must be completed or grow by [`PROGRESS_BYTES`] within this time (about 280 kbit/s), or the
+/// stream fails. Otherwise a client could hold its share of the buffer budget forever.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(30);
-/// Pause suggested to a client that was refused because a limit was reached.
+/// Retry delay suggested to a client that was refused because a limit was reached.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Limits shared by all clients of one server. A layer of its services.
+/// A tower layer that enforces the limits on calls and buffered bytes, which all clients of one server share.
 #[derive(Clone)]
 pub(crate) struct RequestLimiter(Arc<SharedUsage>);
 
@@ -49,16 +49,16 @@ struct SharedUsage {
     rule_of: fn(&str) -> Rule,
 }
 
-/// Limits on the messages of one method.
+/// Limits on the request messages of one gRPC method.
 #[derive(Clone, Copy)]
 pub(crate) struct Rule {
-    /// Bytes of one message.
+    /// Maximum encoded size of one message, in bytes.
     pub(crate) bytes_max: usize,
-    /// The message's repeated fields.
+    /// Describes the message's repeated fields, from which the decoded size is estimated.
     pub(crate) shape: &'static Shape,
 }
 
-/// The rules of the public services.
+/// Returns the limits for the public gRPC method at `path`.
 pub(crate) fn public(path: &str) -> Rule {
     let (bytes_max, shape) = match path {
         "/ordo.v1.IngestService/Ingest" => (FRAME_BYTES_MAX, &decoded_size::INGEST),
@@ -67,9 +67,9 @@ pub(crate) fn public(path: &str) -> Rule {
         "/ordo.v1.AdminService/ChangeInterfaces" => {
             (FRAME_BYTES_MAX, &decoded_size::CHANGE_INTERFACES)
         }
-        // 1,000 names and 10,000 ids take up to 434 KiB.
+        // This request may have 1,000 names and 10,000 ids, which take up to 434 KiB.
         "/ordo.v1.AdminService/GetOwnership" => (2 * CALL_BYTES_MAX, &decoded_size::FLAT),
-        // These may carry a message's new contents.
+        // These requests may carry new contents for a message, so they get the larger limit.
         "/ordo.v1.AdminService/ResolveMessage" => (FRAME_BYTES_MAX, &decoded_size::RESOLVE_MESSAGE),
         "/ordo.v1.AdminService/ResolveKey" => (FRAME_BYTES_MAX, &decoded_size::RESOLVE_KEY),
         "/ordo.v1.AdminService/RedriveDeadLetter" => (FRAME_BYTES_MAX, &decoded_size::REDRIVE),
@@ -80,7 +80,8 @@ pub(crate) fn public(path: &str) -> Rule {
     Rule { bytes_max, shape }
 }
 
-/// The rules of the service for other nodes. Only a leader that has named cluster and node may send long messages.
+/// Returns the limits for the peer service's method at `path`. Only appends and snapshots may be large, and their
+/// handlers check the caller's cluster and node before reading a message.
 pub(crate) fn peer(path: &str) -> Rule {
     let long = path.ends_with("/Append") || path.ends_with("/InstallSnapshot");
     let bytes_max = if long {
@@ -95,8 +96,8 @@ pub(crate) fn peer(path: &str) -> Rule {
 }
 
 impl RequestLimiter {
-    /// Admits at most `calls_max` calls and streams at once, and buffers at most `bytes_max` bytes of incomplete
-    /// messages.
+    /// Creates a limiter that admits at most `calls_max` concurrent calls and streams, and buffers at most `bytes_max`
+    /// bytes of incomplete messages. `rule_of` maps a method's path to its limits.
     pub(crate) fn new(calls_max: usize, bytes_max: usize, rule_of: fn(&str) -> Rule) -> Self {
         Self(Arc::new(SharedUsage {
             calls: AtomicUsize::new(0),
@@ -124,7 +125,7 @@ impl RequestLimiter {
     }
 }
 
-/// A call that counts against the limit until it is dropped.
+/// Counts one call toward the limit on concurrent calls, until dropped.
 struct Call {
     limiter: RequestLimiter,
     activity: Option<Arc<Activity>>,
@@ -189,7 +190,7 @@ where
     }
 }
 
-/// A response body that ends its call when it is dropped.
+/// A response body that holds the call's guard, so that the call counts toward the limit until the body is dropped.
 struct Outgoing {
     body: Body,
     _call: Call,
@@ -210,21 +211,22 @@ impl http_body::Body for Outgoing {
         self.body.size_hint()
     }
 
-    /// An answer without a body must be recognisable as one: its status is then sent in its headers, which end the
-    /// stream.
+    /// Must be forwarded, so that the server recognizes an empty response. The gRPC status is then sent in the headers,
+    /// which end the stream.
     fn is_end_stream(&self) -> bool {
         self.body.is_end_stream()
     }
 }
 
-/// Whole messages, with their excess headers made unknown fields.
+/// Rewrites a sequence of complete gRPC messages so that the decoder skips excess headers, which are those beyond the
+/// limit per Ordo message. They are turned into unknown protobuf fields.
 fn without_excess(messages: Bytes) -> Bytes {
     let mut messages = BytesMut::from(messages);
     let mut at = 0;
     while let Some((prefix, rest)) = messages[at..].split_first_chunk_mut::<PREFIX_BYTES>() {
         let [_, length @ ..] = *prefix;
         let length = u32::from_be_bytes(length) as usize;
-        // They are whole.
+        // Cannot fail, because the caller passes only complete messages.
         let Some(message) = rest.get_mut(..length) else {
             break;
         };
@@ -236,14 +238,15 @@ fn without_excess(messages: Bytes) -> Bytes {
     messages.freeze()
 }
 
-/// A request's body, passed on in whole messages.
+/// Wraps a request body, and yields only complete gRPC messages that are within the limits.
 struct Incoming {
     body: Body,
     limiter: RequestLimiter,
     rule: Rule,
-    /// The beginning of a message; its bytes count against the server's budget.
+    /// The received part of an incomplete message. These bytes count against the server's buffer budget.
     partial: Partial,
-    /// Deadline by which the message must grow, and by how many bytes.
+    /// While a message is incomplete: the deadline for progress, and the bytes that must still arrive to extend the
+    /// deadline.
     grows: Option<(Pin<Box<Sleep>>, usize)>,
 }
 
@@ -258,9 +261,10 @@ impl Incoming {
         }
     }
 
-    /// Takes a chunk and returns the messages that are complete now.
+    /// Consumes a chunk of the body, and returns the bytes of all messages that are now complete. Buffers the
+    /// remainder.
     fn take(&mut self, mut data: Bytes) -> Result<Bytes, Failure> {
-        // Nearly always whole messages arrive, and are not copied.
+        // Usually nothing is buffered and the chunk has only complete messages, which are passed on without a copy.
         if !self.partial.is_empty() {
             self.keep(&data)?;
             let held = self.partial.len();
@@ -277,7 +281,7 @@ impl Incoming {
         Ok(if excess { without_excess(data) } else { data })
     }
 
-    /// Length of the message behind this prefix, if that is within the limit.
+    /// Returns the message length from a gRPC prefix. Fails if the length exceeds the method's limit.
     fn length(&self, [_, length @ ..]: [u8; PREFIX_BYTES]) -> Result<usize, Failure> {
         let length = u32::from_be_bytes(length) as usize;
         let limit = self.rule.bytes_max;
@@ -288,7 +292,8 @@ impl Incoming {
         Ok(length)
     }
 
-    /// Length of the whole messages that `data` begins with, and true where one has excess headers.
+    /// Checks the complete messages at the start of `data`. Returns their total length in bytes, and whether any of
+    /// them has more headers than an Ordo message may have.
     fn whole(&self, data: &[u8]) -> Result<(usize, bool), Failure> {
         let mut whole = 0;
         let mut excess = false;
@@ -298,7 +303,8 @@ impl Incoming {
             let Some(message) = rest.get(..length) else {
                 break;
             };
-            // Messages flagged as compressed are refused by tonic behind this layer: nobody here decompresses.
+            // A compressed message needs no check, because tonic rejects it later: the server has no decompression
+            // enabled.
             if compressed == 0 {
                 excess |= decoded_size::check(message, self.rule.shape)?;
             }
@@ -307,8 +313,8 @@ impl Incoming {
         Ok((whole, excess))
     }
 
-    /// Buffers the next bytes of a message. A stream may hold as much as is still free, so that near the limit those
-    /// that hold most are refused first.
+    /// Buffers the next bytes of an incomplete message. A stream may buffer no more than the budget that is still free,
+    /// so near the limit the streams that buffer most are refused first.
     fn keep(&mut self, data: &[u8]) -> Result<(), Failure> {
         if data.is_empty() {
             return Ok(());
@@ -327,7 +333,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Notes that the message grew by `bytes`, and moves its deadline.
+    /// Records that the incomplete message grew by `bytes`, and extends the deadline after every `PROGRESS_BYTES`.
     fn watch(&mut self, bytes: usize) {
         let (deadline, missing) = self
             .grows

@@ -1,4 +1,4 @@
-//! TLS on a node's ports, and what the status and the metrics show of it.
+//! TLS on a node's ports, and the related status and metrics.
 
 use super::insecure_clients::InsecureClients;
 use crate::config::{Config, Port, TlsFiles};
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// Time before an expiry from which the status lists it as a problem.
+/// How long before a certificate expires the status starts to report a problem.
 const EXPIRY_WARNING_MS: u64 = 30 * DAY_MS;
 
-/// TLS on all ports of a node.
+/// The TLS state of all ports of a node, and the list of insecure clients.
 pub(crate) struct Security {
     config: Arc<Config>,
     files: TlsFiles,
@@ -22,7 +22,7 @@ pub(crate) struct Security {
     clients: Arc<InsecureClients>,
 }
 
-/// What one port does with a new connection. By default it uses plaintext and reports nothing.
+/// How one port secures and counts new connections. The default uses plaintext and reports nothing.
 #[derive(Default)]
 pub(crate) struct PortSecurity {
     pub(super) tls: Option<Arc<TlsPort>>,
@@ -41,7 +41,7 @@ impl Security {
         }
     }
 
-    /// The part for one port's listener.
+    /// Returns the TLS acceptor, gauges and client tracking for the listener of `port`.
     pub(crate) fn port(&self, port: Port) -> PortSecurity {
         let name = port.name();
         let metrics = self.metrics.clone();
@@ -60,8 +60,9 @@ impl Security {
         !self.files.acceptors.is_empty()
     }
 
-    /// Follows changes of the files. It blocks. The peer port, if it has TLS, uses `peer_files` or reports why it cannot.
-    /// So do the ports with the same files: a certificate that the nodes refuse would also lock clients out.
+    /// Reloads the TLS files of all ports, with blocking I/O. `peer_files` has the peer port's files, already read and
+    /// tested against the other nodes, or the reason why they are unusable. Ports configured with the same paths get
+    /// that result too, because a certificate that the nodes refuse would also lock clients out.
     pub(crate) fn reload(&self, peer_files: Option<Result<&FilesOnDisk, &LoadError>>) {
         let paths = |settings: &Settings| {
             [
@@ -85,7 +86,8 @@ impl Security {
         }
     }
 
-    /// This node's part of the cluster status.
+    /// Returns the security section of this node's status: the access mode, each port's TLS state, and the insecure
+    /// clients.
     pub(crate) fn status(&self) -> v1::NodeSecurity {
         let listener = |port: Port| {
             let acceptor = self.files.acceptors.get(&port);
@@ -117,7 +119,8 @@ impl Security {
         }
     }
 
-    /// Sentences about unusable files and expiring certificates. Ports with the same problem share one.
+    /// Returns status problems for unusable TLS files and expiring certificates. Ports with the same problem are
+    /// reported together.
     pub(crate) fn problems(&self, wall_ms: u64) -> Vec<v1::ClusterProblem> {
         let mut found: BTreeMap<(String, Kind), Vec<&str>> = BTreeMap::new();
         for (port, files) in self.statuses() {
@@ -156,7 +159,7 @@ impl Security {
         found.into_iter().map(sentence).collect()
     }
 
-    /// Updates the gauges about the files.
+    /// Updates the gauges for failed reloads and for the expiry of certificates and CAs.
     pub(crate) fn update_metrics(&self, wall_ms: u64) {
         let days = |at_ms: u64| (at_ms as f64 - wall_ms as f64) / DAY_MS as f64;
         let metrics = &self.metrics;
@@ -183,7 +186,8 @@ impl Security {
     }
 }
 
-/// Describes an expiry that is near or past.
+/// Describes the expiry time `at_ms` relative to the current time `wall_ms`. Returns `None` if the expiry is too far
+/// away to warn about.
 fn expiry(at_ms: u64, wall_ms: u64) -> Option<String> {
     match at_ms.checked_sub(wall_ms) {
         None => Some("has expired".to_owned()),

@@ -1,10 +1,10 @@
-//! Implements a generated gRPC service without `#[tonic::async_trait]`.
+//! A macro that implements a generated gRPC service trait without `#[tonic::async_trait]`, to save compile time.
 //!
-//! That attribute gives each method bounds on its lifetimes. Under such bounds the compiler cannot use its cache, and
-//! proves anew that the node's whole context is `Sync`, which is more than half of the time that it takes to check this
-//! crate. Here the future is boxed in a function without bounds.
+//! That attribute adds lifetime bounds to each method. Under such bounds the compiler cannot use its trait cache, and
+//! proves again for each method that the node's whole context is `Sync`, which takes more than half of the time to
+//! check this crate. The macro boxes each future in a function without bounds instead.
 
-/// Implements each method by the type's own `async fn` of the same name.
+/// Implements each listed method of a gRPC service trait by calling the type's inherent `async fn` of the same name.
 macro_rules! service {
     (
         impl $service:ident for $type:ty {

@@ -1,4 +1,5 @@
-//! What a node has found out about reverted disks. It keeps that in the file CONFLICTS, so that a restart changes nothing.
+//! A node's findings about reverted disks and conflicting logs. They are persisted in the file CONFLICTS, so that they
+//! survive a restart.
 
 use super::former_members::FormerMembers;
 use super::outsiders::Outsiders;
@@ -14,10 +15,10 @@ use uuid::Uuid;
 
 const PROCEDURE: &str = "follow \"After the revert of one node\" in the manual's page Restore";
 
-/// The reason why a node may not take part with its data directory.
+/// The reason why a node must not take part in the cluster with its current data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Exclusion {
-    /// It lacks entries or a vote that the other nodes count on.
+    /// The data directory lacks log entries or a vote that the node had acknowledged to its peers.
     #[error(
         "is an older copy: its log ended at {}, but node {} knows that this node had {} on its disk. The node cannot \
          rejoin with this copy. Move its data directory aside and add the node again with `ordo cluster add --replace`. \
@@ -25,7 +26,7 @@ pub enum Exclusion {
         .0.found, .0.witness, .0.shown
     )]
     OlderCopy(OlderCopy),
-    /// It has entries that contradict the log of a leader with a quorum.
+    /// The node's log contradicts that of a leader with a quorum, at the given index.
     #[error(
         "has another history than the running cluster: their logs conflict at index {0}, because a reverted node took \
          part in a quorum. It may have the only copy of acknowledged messages. Keep this data directory, and {PROCEDURE}"
@@ -33,24 +34,26 @@ pub enum Exclusion {
     OtherHistory(u64),
 }
 
-/// The evidence that this node's disk was reverted.
+/// Evidence that this node's disk was reverted: the log position `found` on disk is below the one that this node had
+/// `shown` to the peer `witness`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OlderCopy {
     pub(super) found: LogPosition,
     pub(super) shown: LogPosition,
     pub(super) witness: u64,
-    /// The node has run with this copy, so a higher position no longer shows that the right files are back.
+    /// True if the node has already run on the reverted disk. A higher log position at a later start then no longer
+    /// proves that the right files were put back.
     pub(super) has_run: bool,
 }
 
 /// Two nodes whose logs contradict each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Conflict {
-    /// In ascending order.
+    /// The two conflicting nodes, in ascending order.
     pub(super) nodes: [NodeName; 2],
-    /// An index at which they differ.
+    /// A log index at which the two logs differ.
     pub(super) index: u64,
-    /// The one that has to stop, because the other leads a quorum.
+    /// The node that has to stop because the other one leads a quorum; `None` while neither does.
     pub(super) stopped: Option<NodeName>,
 }
 
@@ -64,7 +67,8 @@ impl Conflict {
         }
     }
 
-    /// Returns false once an operator has decided, by removing the node that stopped, or either one if none did.
+    /// Returns true until an operator resolves the conflict, by removing the stopped node from the membership, or
+    /// either node if neither has stopped. The node `own` always counts as a member.
     pub(super) fn is_open(&self, own: NodeName, members: &Membership) -> bool {
         let counts = |node: NodeName| node == own || node.is_in(members);
         self.stopped
@@ -93,19 +97,20 @@ impl Conflict {
     }
 }
 
-/// The contents of the file.
+/// The contents of the file CONFLICTS: what this node knows about reverted disks and conflicting logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Findings {
-    /// The data that they are about. A recovery or a rebuild gives the directory another id.
+    /// The storage id to which these findings apply. A recovery or rebuild changes the storage id, which invalidates
+    /// the findings.
     storage_id: Uuid,
     pub(super) older_copy: Option<OlderCopy>,
-    /// At most one for each pair of members.
+    /// The unresolved conflicts, at most one for each pair of members.
     pub(super) conflicts: Vec<Conflict>,
     #[serde(default)]
     pub(super) outsiders: Outsiders,
     #[serde(default)]
     pub(super) former_members: FormerMembers,
-    /// An index at which this node conflicts with a cluster that has removed it.
+    /// A log index at which this node conflicts with a cluster that has removed this node from its membership.
     pub(super) removed_with_index: Option<u64>,
 }
 
@@ -129,7 +134,7 @@ impl Findings {
             || self.removed_with_index.is_some()
     }
 
-    /// Returns true if a node is known to be part of a conflict.
+    /// Returns true if `node` is a known outsider or a party to a known conflict.
     pub(super) fn involves(&self, node: NodeName) -> bool {
         self.outsiders.contains(node)
             || self
@@ -138,7 +143,8 @@ impl Findings {
                 .any(|conflict| conflict.nodes.contains(&node))
     }
 
-    /// Why the node may not take part. The advice for an older copy would destroy a history, so it comes second.
+    /// Returns the reason why this node has to stop, if any. A conflicting history takes precedence over an older copy,
+    /// because the advice for an older copy (discard the data) would destroy that history.
     pub(crate) fn exclusion(&self) -> Option<Exclusion> {
         let is_own = |node: NodeName| node.storage_id == self.storage_id;
         let lost = self
@@ -153,7 +159,8 @@ impl Findings {
             .or(self.older_copy.map(Exclusion::OlderCopy))
     }
 
-    /// Adds a conflict. Of two accounts of the same one, all nodes keep the same.
+    /// Adds a conflict, or merges it with the known one between the same nodes. The merge is independent of order, so
+    /// all nodes converge on the same record.
     pub(super) fn add(&mut self, new: Conflict) {
         match self
             .conflicts
@@ -168,14 +175,16 @@ impl Findings {
         }
     }
 
-    /// The nodes of a conflict whose data an operator has to decide about: the one that has stopped, or else both.
+    /// Returns the nodes of `conflict` whose data awaits an operator's decision: the node that has stopped, or both if
+    /// neither has.
     pub(super) fn at_stake(&self, conflict: &Conflict) -> Vec<NodeName> {
         let mut stopped = self.conflicts.iter().filter_map(|known| known.stopped);
         let stopped = stopped.find(|node| conflict.nodes.contains(node));
         stopped.map_or(conflict.nodes.to_vec(), |node| vec![node])
     }
 
-    /// All nodes use the same words, so that the status shows them once.
+    /// Returns a human-readable description of each unresolved conflict. All nodes produce identical texts, so that the
+    /// status shows each conflict only once.
     pub(super) fn sentences(&self) -> BTreeSet<String> {
         let sentence = |conflict: &Conflict| match self.at_stake(conflict)[..] {
             [NodeName { node_id, .. }] => format!(

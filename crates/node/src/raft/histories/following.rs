@@ -1,4 +1,5 @@
-//! Checks a leader's request before consensus sees it, which would take any entry below its commit index for a match.
+//! Checks a leader's append or snapshot for a conflicting history before openraft sees the request. openraft itself
+//! assumes that every entry below its commit index matches the leader's.
 
 use super::{Conflict, position, refusal};
 use crate::raft::handshake::membership;
@@ -9,12 +10,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-/// Time that a former leader has to answer before its entries are dropped. A connection that a partition has left half
-/// open is replaced within it.
+/// Time to wait for the former leader that wrote some unapplied entries to respond, before those entries may be
+/// truncated. Long enough to replace a connection that a partition left half open.
 const AUTHOR_WITHIN: Duration = Duration::from_secs(7);
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Refuses a leader whose log, which has the entries `ids`, contradicts what this node has to keep.
+/// Fails if the leader's log, which is known to contain the entries `ids`, contradicts an entry that this node must
+/// keep. `may_truncate` is true if accepting the request could truncate this node's log.
 pub(crate) async fn check_leader(
     peers: &Peers,
     raft: &Raft,
@@ -27,7 +29,8 @@ pub(crate) async fn check_leader(
     let Some(disk) = histories.disk.get() else {
         return Ok(());
     };
-    // A deposed leader may lack committed entries. Consensus refuses it.
+    // A deposed leader may legitimately lack committed entries. That is no conflict, and openraft rejects such a leader
+    // by its vote.
     let is_current = || vote.leader_id >= position(&disk.log, &disk.store).vote;
     if may_truncate && is_current() {
         Box::pin(ask_author(peers, raft, leader)).await;
@@ -45,8 +48,10 @@ pub(crate) async fn check_leader(
     histories.check(leader)
 }
 
-/// Finds out whether the node that wrote the unapplied end of the log was reverted since. If it stays silent, that is
-/// judged when it answers. The wait delays no failover, because a node does not vote for a leader that lacks its entries.
+/// Polls the former leader that wrote the unapplied end of this node's log, to find out whether that node has been
+/// reverted. If the node does not respond in time, the question is settled when it next responds. The wait delays no
+/// failover, because this node does not vote for a leader that lacks its entries anyway. The return value has no
+/// meaning.
 async fn ask_author(peers: &Peers, raft: &Raft, leader: NodeName) -> Option<()> {
     let histories = &peers.histories;
     let last = raft.data_metrics().borrow_watched().last_log?;
@@ -73,7 +78,8 @@ async fn ask_author(peers: &Peers, raft: &Raft, leader: NodeName) -> Option<()> 
             return None;
         }
     }
-    // Only the leader's lineage shows whether a snapshot includes those entries.
+    // The author was reverted, so its entries are now protected. Poll the current leader too, because only its lineage
+    // shows whether a snapshot includes those entries.
     ask_resources(peers, leader.node_id, members.get_node(&leader.node_id)?)
         .await
         .ok()

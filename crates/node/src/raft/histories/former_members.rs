@@ -1,10 +1,11 @@
-//! Where former members were. One that is reverted to a time before the others joined cannot find them, so they look for it.
+//! The addresses of removed members. A removed node that is reverted to a time before the current members joined cannot
+//! find them, so the members keep polling its old address.
 
 use ordo_storage::Membership;
 use serde::{Deserialize, Serialize};
 
 const FORMER_MEMBERS_MAX: usize = 16;
-/// The address may be given to another service, so it is not called forever.
+/// Time for which a former member's address is polled: 30 days. The address may later be given to another service.
 const KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,12 +15,13 @@ struct FormerMember {
     left_at_ms: u64,
 }
 
-/// Newest first.
+/// The recently removed members, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FormerMembers(Vec<FormerMember>);
 
 impl FormerMembers {
-    /// Adds the addresses that only `before` has, and drops those that are too old or in use again.
+    /// Adds the members of `before` whose peer addresses are not in `current`, and drops records that have expired or
+    /// whose address is in use again.
     pub(super) fn update(&mut self, before: &Membership, current: &Membership, now_ms: u64) {
         let is_vacant = |peer: &str| current.nodes().all(|(_, member)| member.peer != peer);
         self.0

@@ -1,23 +1,24 @@
-//! Nodes with another history that are not members. No change of the membership can end such a conflict, so the members
-//! tell each other both the finding and the operator's decision.
+//! Outsiders: nodes that are not members and whose logs conflict with the cluster's. No membership change can resolve
+//! such a conflict, so the members gossip both the finding and the operator's decision.
 
 use crate::raft::NodeName;
 use ordo_wire::internal::v1 as proto;
 use serde::{Deserialize, Serialize};
 
-/// Most records that are kept. Decided ones are dropped first, so reaching this hides no problem.
+/// Maximum number of outsider records. Resolved records are dropped first, so reaching the limit hides no problem.
 const OUTSIDERS_MAX: usize = 64;
 
-/// One run of such a node: a copy of a disk may be started again, and then has yet another history.
+/// A non-member process whose log conflicts with the cluster's. Each process has its own record, because a copy of a
+/// disk can be started again and then has yet another history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Outsider {
     pub(super) node: NodeName,
     pub(super) process_id: u64,
-    /// The last entry that it has shown.
+    /// The last log index that the outsider has reported.
     pub(super) index: u64,
-    /// An operator has given up its entries through `index`.
+    /// True if an operator has decided to abandon the outsider's entries through `index`.
     pub(super) is_given_up: bool,
-    /// It has missed its own removal, and has to stop.
+    /// True if the outsider is a former member that missed its own removal, and so has to stop.
     pub(super) was_removed: bool,
 }
 
@@ -33,12 +34,13 @@ impl Outsider {
     }
 }
 
-/// All that a node knows of.
+/// All outsiders (non-members with a conflicting log) that this node knows of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Outsiders(Vec<Outsider>);
 
 impl Outsiders {
-    /// Adds a record. A decision stands until the node shows a later entry.
+    /// Adds an outsider, or updates the record of the same process. An operator's decision to abandon the outsider's
+    /// entries stands until the outsider reports a later entry.
     pub(super) fn add(&mut self, new: Outsider) {
         let run = |outsider: &Outsider| (outsider.node, outsider.process_id);
         let progress =
@@ -52,7 +54,8 @@ impl Outsiders {
         self.0.truncate(OUTSIDERS_MAX);
     }
 
-    /// Returns false if no node with this id is known.
+    /// Marks the entries of all outsiders with `node_id` as abandoned by the operator. Returns false if there is no
+    /// such outsider.
     pub(super) fn give_up(&mut self, node_id: u64) -> bool {
         let mut is_known = false;
         for outsider in self

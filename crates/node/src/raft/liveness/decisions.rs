@@ -1,4 +1,5 @@
-//! What follows from the measurements: this node's report and problems, and whether another node should lead.
+//! Conclusions from the liveness measurements: this node's probe response, its status problems, and whether another
+//! node should lead.
 
 use super::{FAILURES_MAX, Link, Liveness, STALLED_AFTER, STATE_STALLED_AFTER, State};
 use crate::raft::convert;
@@ -8,34 +9,35 @@ use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Time without commits after which a leader gives way although no measurement explains it.
+/// Time without commits or replication progress after which a leader steps down, even if no measurement shows the
+/// cause.
 const UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
 
-/// The node to which this leader should give way.
+/// The node to which this leader should transfer leadership because of a fault.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Successor {
     pub(crate) node_id: u64,
-    /// What is wrong, as a sentence.
+    /// A human-readable description of this leader's fault.
     pub(crate) reason: String,
 }
 
-/// Returns false if a node's report says that its disk keeps it from storing entries in time.
+/// Returns false if a node's probe response says that its disk hangs or is very slow.
 pub(crate) fn is_storing(report: &ProbeResponse) -> bool {
     !matches!(report.disk(), DiskState::Slow | DiskState::Hung)
 }
 
-/// Returns true if a node reports no fault, and has not given way recently.
+/// Returns true if a node's probe response shows no fault and no recent step-down.
 pub(crate) fn is_flawless(report: &ProbeResponse) -> bool {
     report.faults.is_empty() && !report.is_backing_off
 }
 
 impl Liveness {
-    /// This node's account of itself.
+    /// Builds this node's health report, which is the response to a probe.
     pub(crate) fn report(&self) -> ProbeResponse {
         self.lock().report()
     }
 
-    /// A node's recent account of itself.
+    /// Returns the health report of `node_id`, which may be this node, or `None` if there is no recent report.
     pub(crate) fn report_of(&self, node_id: u64) -> Option<ProbeResponse> {
         let state = self.lock();
         if node_id == state.node_id {
@@ -45,42 +47,44 @@ impl Liveness {
         }
     }
 
-    /// The time since a node's last response, while that is recent.
+    /// Returns the time since a peer's last probe response, or `None` if there was none within `STALLED_AFTER`.
     pub(crate) fn silent_for(&self, node_id: u64) -> Option<Duration> {
         let at = self.lock().links.get(&node_id)?.response.as_ref()?.0;
         Some(at.elapsed()).filter(|age| *age < STALLED_AFTER)
     }
 
-    /// The leader that another node follows with a later vote than `vote`.
+    /// Returns the id of a leader newer than `vote`, if a peer reports following one.
     pub(crate) fn later_leader(&self, vote: Vote) -> Option<u64> {
         self.lock().later_leader(Some(vote))
     }
 
-    /// The last index that this leader had appended [`STALLED_AFTER`] ago; 0 on any other node.
+    /// Returns the log index that a healthy follower should have stored by now: this leader's last index as of
+    /// [`STALLED_AFTER`] ago. Returns 0 if this node has not led for that long.
     pub(crate) fn due_index(&self) -> u64 {
         let oldest = self.lock().appended.front().copied();
         let due = oldest.filter(|(at, _)| at.elapsed() >= STALLED_AFTER);
         due.map_or(0, |(_, index)| index)
     }
 
-    /// The time since this leader's last commit, while entries wait.
+    /// Returns how long this leader's commit index has not advanced although entries are pending.
     pub(crate) fn commit_wait(&self) -> Duration {
         self.lock().commits.duration()
     }
 
-    /// Returns true if a quorum has this leader's entries, or keeps receiving them, however slowly.
+    /// Returns true if this node leads with working storage, and a quorum either has all entries or keeps receiving
+    /// them, however slowly.
     pub(crate) fn replicates(&self) -> bool {
         let state = self.lock();
         let advances = |link: &Link| link.replication.duration() < STALLED_AFTER;
         state.own.leads && state.stalled_storage().is_none() && state.is_quorum(true, advances)
     }
 
-    /// The duration of the log's write in progress.
+    /// Returns how long the log write that is in progress has taken so far.
     pub(crate) fn write_wait(&self) -> Duration {
         self.lock().own.writes.current
     }
 
-    /// Checks that this node's disk responds and that the cluster commits. An error says what does not.
+    /// Checks that this node's disk responds and that the leader can commit. The error is a human-readable reason.
     pub(crate) fn check(&self) -> Result<(), String> {
         let state = self.lock();
         let mut reports = state.links.values().filter_map(Link::report);
@@ -93,7 +97,8 @@ impl Liveness {
         }
     }
 
-    /// What an operator should look at.
+    /// Returns the status problems that the measurements show: stalled commits or storage, damaged files, links that
+    /// drop large packets, and latencies that endanger elections.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let state = self.lock();
         let own = state.node_id;
@@ -123,14 +128,15 @@ impl Liveness {
         problems.chain(lossy).chain(risks).collect()
     }
 
-    /// Returns true if a node is known to have `raft.avoid_leadership`.
+    /// Returns true if the node is known to be configured with `raft.avoid_leadership`.
     pub(crate) fn avoids_leadership(&self, node_id: u64) -> bool {
         self.report_of(node_id)
             .is_some_and(|report| report.avoids_leadership)
     }
 
-    /// On a leader, a healthy voter that has caught up and does not avoid leadership. Its `can_lead` does not count: under
-    /// load its log is behind the leader's, which a transfer makes good.
+    /// Returns the best healthy voter that has caught up and does not avoid leadership, or `None` if there is none or
+    /// this node does not lead. The voter's `can_lead` flag is ignored: under load that flag is false because the
+    /// voter's log trails the leader's, and a transfer closes that gap.
     pub(crate) fn preferred_leader(&self) -> Option<u64> {
         let state = self.lock();
         let (_, due_index) = *state.appended.front()?;
@@ -146,7 +152,8 @@ impl Liveness {
                 .filter(|voter| !report.unreached_node_ids.contains(voter))
                 .count();
             let stored = link.replication.position;
-            // The clients beside the other voter of such a pair may not reach it either.
+            // Skip a voter that has a broken link to another voter, because clients at the other voter's site may be
+            // unable to reach the candidate too.
             let is_split = state
                 .splits
                 .iter()
@@ -160,14 +167,14 @@ impl Liveness {
         candidates.max().map(|(.., node_id)| node_id)
     }
 
-    /// The node that should lead instead of this one, if this one has a fault and that one has shown that it would do
-    /// better.
+    /// Returns the node that should take over, if this leader has a fault and a peer has reported that it can lead.
     pub(crate) fn successor(&self) -> Option<Successor> {
         let state = self.lock();
         if !state.own.leads {
             return None;
         }
-        // A successor may share a fault that no probe shows. So each node is tried for one only once per backoff.
+        // A successor may share a fault that no probe reveals. So for a merely suspected fault, the successor must have
+        // no faults and not be backing off, which tries each node only once per backoff.
         let proven = state.proven_fault();
         let needs_flawless = proven.is_none();
         let reason = proven.or_else(|| state.suspected_fault())?;
@@ -227,7 +234,8 @@ impl State {
         }
     }
 
-    /// Returns true if the voters for which `own` or `other` is true are a quorum.
+    /// Returns true if the voters that satisfy a condition form a quorum. `own` is the condition's value for this node,
+    /// and `other` evaluates it for a peer.
     pub(super) fn is_quorum(&self, own: bool, other: impl Fn(&Link) -> bool) -> bool {
         let counts = |node_id: &&u64| {
             if **node_id == self.node_id {
@@ -286,8 +294,8 @@ impl State {
         Some(format!("the disk of node {node_id} {what} for {seconds} s"))
     }
 
-    /// Says why this leader cannot commit, whether or not an entry waits. Where no quorum responds at all, it has
-    /// nothing to add.
+    /// Describes why this leader cannot commit, even if no entry is pending. Returns `None` if commits work, if this
+    /// node does not lead, or if no quorum responds at all, which is reported elsewhere.
     fn stalled_commits(&self) -> Option<String> {
         let is_hung = |link: &Link| {
             link.report()
@@ -305,7 +313,8 @@ impl State {
         })
     }
 
-    /// A fault of this leader that a node which can lead does not have.
+    /// Describes a fault of this leader that a successor with `can_lead` certainly does not share: a stalled disk, or
+    /// no reachable quorum that can store entries.
     fn proven_fault(&self) -> Option<String> {
         let can_store = |link: &Link| !link.is_broken() && link.report().is_none_or(is_storing);
         match self.disk() {
@@ -314,7 +323,8 @@ impl State {
         }
     }
 
-    /// A fault of this leader that the next one may have, too, or that does not stop the cluster yet.
+    /// Describes a fault of this leader that a successor might share, or that does not stop the cluster yet:
+    /// unexplained lack of progress, a stalled flush or apply, or a damaged file.
     fn suspected_fault(&self) -> Option<String> {
         let advances = |link: &Link| link.replication.duration() < UNEXPLAINED_AFTER;
         let is_stuck =
@@ -325,7 +335,7 @@ impl State {
             .or_else(|| self.damage.clone())
     }
 
-    /// What is wrong with each voter, for a leader.
+    /// Describes, for each voter with a problem, what keeps that voter from storing this leader's entries.
     fn obstacles(&self) -> String {
         let own = self.node_id;
         let last = self.own.last_log_id.map_or(0, |id| id.index);

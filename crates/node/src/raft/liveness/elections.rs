@@ -1,9 +1,9 @@
 //! Spaces out elections, so that one can finish before the next begins.
 //!
-//! An election takes four saved votes in a row, of two syncs each, and openraft's timer does not stop for them. So a
-//! node that has stood or voted neither asks for a Pre-Vote nor grants one for a while. That time follows the measured
-//! syncs and round trips, and grows with each election that fails. On healthy machines it ends before the timer does.
-//! Real votes are never delayed, so safety does not depend on any of this.
+//! An election saves a vote four times in sequence, with two syncs each, and openraft's election timer keeps running
+//! meanwhile. So a node that has stood or voted neither requests nor grants a Pre-Vote for a while. The wait is derived
+//! from the measured sync and round-trip times, and grows with each failed election. On healthy machines the wait ends
+//! before the timer fires. Real votes are never delayed, so safety does not depend on this module.
 
 use super::{Link, Liveness, State};
 use crate::raft::convert;
@@ -13,19 +13,22 @@ use ordo_storage::{LeaderId, TypeConfig};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What an election may take: each vote may wait for another write, and a new leader whose lease has run out meanwhile
-/// pauses its heartbeats.
+/// The number of disk writes and, below, of round trips that an election is allowed to take. Both are generous: each
+/// vote may queue behind another write, and a new leader whose lease has expired meanwhile pauses its heartbeats.
 const WRITES: u32 = 16;
 const ROUND_TRIPS: u32 = 6;
-/// The least wait, by the number of elections that have just failed. The last is also the longest wait.
+/// Minimum wait in seconds before supporting another election, indexed by the number of consecutive failed elections.
+/// The last element is also the maximum wait.
 const WAIT_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 12];
 
-/// Leases for which a link counts as full after bytes have arrived slowly: two pauses of the heartbeats, and a margin.
+/// Number of lease periods for which a link counts as saturated after an append has arrived slowly. Covers two pauses
+/// of the leader's heartbeats, with a margin.
 const FULL_LINK_LEASES: u32 = 8;
 
-/// The longest sync with which elections are tested.
+/// The longest disk sync with which elections are tested. The status warns when a node's syncs approach this value.
 const SYNC_MAX: Duration = Duration::from_millis(500);
-/// The lease is renewed by one heartbeat at a time, so it must last for two round trips, and has room for this many.
+/// Number of round trips that should fit in a leader lease; the status warns when a link approaches that limit. The
+/// lease is renewed by one heartbeat at a time, so two round trips are the strict minimum.
 const ROUND_TRIPS_IN_LEASE: u32 = 4;
 
 /// An election whose winner has not committed an entry yet.
@@ -36,7 +39,8 @@ pub(super) struct Election {
 }
 
 impl Liveness {
-    /// Notes that this node has stood as `candidate`, or voted for it.
+    /// Records that an election for `candidate` has begun, and starts the wait during which this node supports no other
+    /// election. `candidate` may be this node.
     pub(crate) fn election_begins(&self, candidate: LeaderId) {
         let mut state = self.lock();
         let last = WAIT_SECONDS.len() - 1;
@@ -59,11 +63,12 @@ impl Liveness {
         self.await_leader_for((WRITES * write + ROUND_TRIPS * round_trip).clamp(least, most));
     }
 
-    /// Notes that the leader, which may be this node, asks a successor to stand for election.
+    /// Records that the leader, which may be this node, has asked a successor to stand for election.
     pub(crate) fn transfer_begins(&self, request: &TransferLeaderRequest<TypeConfig>) {
         let from = *request.from_leader();
         self.lock().transferred = Some(from);
-        // openraft gives the successor one election time-out, in which a busy machine may not even catch up.
+        // openraft gives the successor only one election timeout, in which a busy machine may not even catch up. Hold
+        // off other elections for two leases.
         let lease = self.lock().own.lease;
         self.await_leader_for(2 * lease);
         self.election_begins(LeaderId::new(
@@ -72,8 +77,8 @@ impl Liveness {
         ));
     }
 
-    /// Notes that a part of an append has arrived. If that goes on, the link is full, and heartbeats may be so late that
-    /// the leader pauses them.
+    /// Records that part of a long append has arrived, and holds off elections. Repeated calls extend the wait: they
+    /// mean that the link is saturated, and heartbeats may then be so late that the leader pauses them.
     pub(crate) fn append_arrives(&self) {
         let leases = if self.awaits_leader() {
             FULL_LINK_LEASES
@@ -84,7 +89,8 @@ impl Liveness {
         self.await_leader_for(leases * lease);
     }
 
-    /// Returns true if a quorum still follows this leader, and a long transfer explains why its heartbeats are late.
+    /// Returns true if a quorum still follows this leader, and a snapshot or long append is saturating a link, which
+    /// explains late heartbeats.
     pub(crate) fn leads_over_full_link(&self) -> bool {
         let state = self.lock();
         let own = state.own.vote.as_ref().map(convert::vote_to_proto);
@@ -99,20 +105,22 @@ impl Liveness {
         state.own.leads && state.links.values().any(is_full) && state.is_quorum(true, follows)
     }
 
-    /// Keeps this node from supporting a new election for at least this time.
+    /// Keeps this node from requesting or granting a Pre-Vote for at least `time`.
     fn await_leader_for(&self, time: Duration) {
         let until = &mut self.lock().awaits_leader_until;
         *until = (*until).max(Some(Instant::now() + time));
     }
 
-    /// Returns true while this node supports no new election.
+    /// Returns true while this node neither requests nor grants a Pre-Vote, in order to give the current candidate or
+    /// leader time.
     pub(crate) fn awaits_leader(&self) -> bool {
         self.lock().awaits_leader_until > Some(Instant::now())
     }
 }
 
 impl State {
-    /// Says which of this voter's measurements have reached four fifths of what elections are tested with.
+    /// Returns a warning for each of this voter's latencies (disk syncs, and round trips to other voters) that has
+    /// reached 80% of the limit up to which elections are tested.
     pub(super) fn election_risks(&self) -> impl Iterator<Item = String> {
         let own = self.node_id;
         let near = |what: String, measured: Duration, limit: Duration| {
@@ -154,7 +162,8 @@ impl State {
             }))
     }
 
-    /// Ends the wait once an election has succeeded.
+    /// Ends the wait for the pending election if `term`, the term of the last committed entry, shows that an election
+    /// has succeeded.
     pub(super) fn committed_in(&mut self, term: u64) {
         if self.election.take_if(|open| open.term <= term).is_some() {
             self.awaits_leader_until = None;

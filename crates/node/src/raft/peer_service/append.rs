@@ -1,4 +1,4 @@
-//! Passes a leader's stream of appends to consensus.
+//! The follower's side of an append stream: checks the leader's requests, and passes them to openraft.
 
 use super::{AppendStream, PeerService, arrivals_of, stopped};
 use crate::raft::fence::Fence;
@@ -19,10 +19,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Status, Streaming};
 
-/// Pause before a stream of appends is ended for lack of disk space: the leader opens the next one at once.
+/// Pause before ending an append stream because the disk is full. The leader opens a new stream immediately, so the
+/// pause prevents a busy loop.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Time after which a node whose disk hangs takes no more appends: each would wait in its memory.
+/// Time after which a node with a hung disk refuses new append streams, whose requests would pile up in memory.
 const HUNG_REFUSES_AFTER: Duration = Duration::from_secs(60);
 
 impl PeerService {
@@ -72,7 +73,8 @@ impl PeerService {
         };
         let liveness = Arc::clone(&peers.liveness);
         let report = move |silent_since| {
-            // If a whole request has come meanwhile, or none is being read, the delay is the disk's and not the link's.
+            // Report a slow link only if one request has been arriving for the whole silent period. If a request was
+            // completed meanwhile, or none is being read, the disk is causing the delay.
             if (*reading_since.borrow())? >= silent_since {
                 return None;
             }
@@ -86,9 +88,9 @@ impl PeerService {
     }
 }
 
-/// The requests of one stream.
+/// Reads and checks the requests of one append stream from a leader.
 struct Appends {
-    /// When the wait for the next request began, while it lasts.
+    /// When the wait for the next request began; `None` while no request is being read.
     reading: watch::Sender<Option<Instant>>,
     from: NodeName,
     process_id: u64,
@@ -97,16 +99,18 @@ struct Appends {
     fence: Arc<Fence>,
     watched: AppendsFrom,
     resources: Arc<ClusterResources>,
-    /// The end of the log, which is known for the stream's first request only.
+    /// This node's last log index when the stream was opened (`Some(None)` for an empty log). Only valid for the first
+    /// request, and `None` afterward.
     log_end: Option<Option<u64>>,
-    /// The end of the last request that continued this node's log.
+    /// The last log id of the latest request on this stream that was contiguous with this node's log.
     accepted: Option<LogId>,
     requests: Streaming<proto::AppendRequest>,
 }
 
 impl Appends {
-    /// Answers a heartbeat. Consensus takes it at once, but would hold its answer back until the snapshot is installed.
-    /// A leader that needs this node would lose its quorum meanwhile, and cancel the transfer.
+    /// Responds to a heartbeat while a snapshot is being installed. openraft accepts the heartbeat immediately, but
+    /// would delay the response until the installation ends. A leader that needs this node for its quorum would lose
+    /// the quorum meanwhile, and cancel the snapshot.
     async fn answer_during_snapshot(mut self) -> Result<proto::AppendResponse, Status> {
         let request = self.next().await;
         let request = request.ok_or_else(|| Status::aborted("the heartbeat was not accepted"))?;
@@ -118,13 +122,14 @@ impl Appends {
         let result = tokio::select! {
             biased;
             answer = self.raft.append_entries(request) => answer.map_err(stopped)?,
-            // This confirms the leader, and acknowledges no entry.
+            // `Ok(None)` confirms the leader without acknowledging any entry.
             Ok(true) = still_follows, if is_saved => Ok(None),
         };
         Ok(convert::appended_to_proto(&result))
     }
 
-    /// The next request for consensus. A broken or refused one ends the stream; those before it are still answered.
+    /// Returns the next request to pass to openraft. A malformed or refused request ends the stream; earlier requests
+    /// still get their responses.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         self.reading.send_replace(Some(Instant::now()));
         let received = self.requests.message().await;
@@ -136,7 +141,7 @@ impl Appends {
                 return None;
             }
         };
-        // A follower falls behind rather than fill its disk.
+        // A follower that is short of disk space refuses entries and falls behind, rather than filling its disk.
         let log_end = self.log_end.take();
         let bytes: usize = request.entries.iter().map(Message::encoded_len).sum();
         if !self.resources.disk.takes_entries(bytes as u64) {
@@ -144,8 +149,9 @@ impl Appends {
                 tokio::time::sleep(FULL_PAUSE).await;
                 return None;
             }
-            // Entries beyond the end of the log get a conflict, from which a new leader learns that this node
-            // needs a snapshot. If the log has grown meanwhile, the leader sends them again after its deadline.
+            // This request starts beyond the end of the log. Pass it on without entries: the resulting conflict tells a
+            // new leader that this node needs a snapshot. If the log has grown meanwhile, the leader resends the
+            // entries after its deadline.
             request.entries.clear();
         }
         let synced = request.leader_synced;
@@ -189,10 +195,12 @@ impl Appends {
         Some(request)
     }
 
-    /// Lets a request commit only entries that this node, whose log ends at `last`, will have.
+    /// Caps the request's commit index at the last entry that this node will have after the request. `last` is the
+    /// current end of this node's log.
     ///
-    /// openraft would remember a commit of entry 63 while the log ends at 35, and pass it on as a leader. If another
-    /// node is reverted, the next leader may write other entries from 36 on, which would all count as committed.
+    /// Otherwise openraft could remember entry 63 as committed while the log ends at 35, and pass that index on after
+    /// becoming the leader. If another node is reverted, the next leader may write different entries from 36 on, which
+    /// would all count as committed.
     fn limit_commit(
         &mut self,
         request: &mut AppendEntriesRequest<TypeConfig>,

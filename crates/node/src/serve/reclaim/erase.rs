@@ -1,8 +1,10 @@
-//! Removes dropped contents from this node's files within `storage.erase_within_ms`.
+//! Erases dropped contents (deleted payloads, headers and records) from this node's files within
+//! `storage.erase_within_ms`.
 //!
-//! The task does not know what was dropped, only that commands were applied. About half the time after the first of them
-//! it seals the log, compacts the whole state, and purges what it has sealed. The erasure ends when none of the files
-//! that existed at its beginning is left, so a file that anybody keeps, for whatever reason, makes it overdue.
+//! The task does not know what was dropped, only that commands were applied. When about half of the time limit has
+//! passed since the first such command, the task seals the log's segments, compacts the whole state, and purges the
+//! sealed segments. An erasure ends when none of the files that existed at its start is left, so any file that stays in
+//! use, for whatever reason, makes the erasure overdue.
 
 use super::{EVERY, Reclaimer, everything, failed, until};
 use crate::context::Context;
@@ -18,21 +20,24 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Percent of the time after which an erasure begins, by node id: all nodes should not compact at once.
+/// Percentage of `storage.erase_within_ms` after which an erasure begins, indexed by node id modulo 3 so that the nodes
+/// do not all compact at once.
 const BEGINS_PERCENT: [u64; 3] = [50, 45, 40];
-/// Percent of the time after which a leader no longer keeps entries for a follower, which then gets a snapshot.
+/// Percentage of `storage.erase_within_ms` after which a leader stops keeping log entries for a lagging follower, which
+/// then gets a snapshot.
 const FOLLOWERS_PERCENT: u64 = 75;
-/// Percent of the time that passes before a failed compaction is tried again.
+/// Percentage of `storage.erase_within_ms` to wait before retrying a failed compaction.
 const RETRY_PERCENT: u64 = 1;
 const RUNNING: &str = "the erasure is still running";
 
-/// What a restart must not forget.
+/// The file ERASURE, which preserves the progress and deadline of erasure across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     storage_id: Uuid,
-    /// What the entries through this index have dropped is in no file.
+    /// All contents dropped by the log entries through this index have been erased from this node's files.
     index: u64,
-    /// A wall time before the first later command, if there was one.
+    /// A wall time in milliseconds that precedes the first command after `index`, and from which the deadline counts.
+    /// `None` if there is nothing to erase.
     since_ms: Option<u64>,
 }
 
@@ -40,35 +45,37 @@ impl Marker for Record {
     const FILE: &'static str = "ERASURE";
 }
 
-/// An erasure that has begun.
+/// An erasure in progress.
 struct Erasure {
-    /// The applied index at its beginning.
+    /// The applied log index when the erasure began.
     index: u64,
     began_ms: u64,
-    /// The last index that may be in a sealed segment.
+    /// The last log index that may be in a segment sealed for this erasure.
     sealed_index: u64,
-    /// The table files that have to go.
+    /// The table files that must be deleted before the erasure is complete.
     tables: Vec<TableFile>,
-    /// The applied index and the time at which its last complete compaction began.
+    /// The applied log index and the wall time in milliseconds at the start of this erasure's last successful
+    /// compaction.
     compacted: Option<(u64, u64)>,
-    /// The time for the next attempt after a compaction has failed, and why it did.
+    /// After a failed compaction, the wall time in milliseconds of the next attempt, and the error text.
     retry: Option<(u64, String)>,
 }
 
 pub(super) struct Eraser {
     context: Arc<Context>,
     within_ms: u64,
-    /// The wall time at the start. The monotonic clock counts from there, so that a step of the other changes nothing.
+    /// The wall time in milliseconds and the monotonic time when this task started. Later wall times are derived from
+    /// the monotonic clock, so that a step of the wall clock has no effect.
     started: (u64, Instant),
     record: Record,
     written: Option<Record>,
-    /// A time through which everything that was dropped is erased.
+    /// A wall time in milliseconds such that all contents dropped before then are erased.
     clean_ms: u64,
     erasure: Option<Erasure>,
 }
 
 impl Eraser {
-    /// `None` on a node without the setting.
+    /// Creates the eraser, resuming from the file ERASURE. Returns `None` if `storage.erase_within_ms` is not set.
     pub(super) async fn open(context: &Arc<Context>) -> Option<Self> {
         let within_ms = context.config.storage.erase_within_ms?;
         let now_ms = (context.wall)();
@@ -95,7 +102,8 @@ impl Eraser {
             started: (now_ms, Instant::now()),
             record,
             written,
-            // Changes that the record does not know are of an unknown age, so they are due at once.
+            // Changes that the stored record does not cover are of unknown age, so backdate this time to make their
+            // erasure due immediately.
             clean_ms: now_ms.saturating_sub(within_ms / 2),
             erasure: None,
         };
@@ -103,7 +111,7 @@ impl Eraser {
         Some(eraser)
     }
 
-    /// Notes changes, and begins or continues an erasure that is due.
+    /// Checks for newly applied changes, and begins or continues an erasure if one is due.
     pub(super) async fn look(&mut self, reclaimer: &mut Reclaimer) {
         if self.record.since_ms.is_none() {
             self.update(RUNNING).await;
@@ -120,11 +128,12 @@ impl Eraser {
         }
     }
 
-    /// Brings the record up to date, and publishes its deadline with the `cause` of a delay.
+    /// Updates and persists the erasure record, and publishes the deadline to the health checks, with `cause` as the
+    /// explanation should the deadline be missed.
     async fn update(&mut self, cause: &str) {
         let context = Arc::clone(&self.context);
         let now_ms = self.now_ms();
-        // In this order, so that no change up to the applied index is missed.
+        // Read the applied index before the changed index, so that no change up to the applied index is missed.
         let applied = context.store.applied().index();
         if context.store.changed_index() > self.record.index {
             self.record.since_ms.get_or_insert(self.clean_ms);
@@ -147,7 +156,8 @@ impl Eraser {
         }
     }
 
-    /// Takes the erasure as far as it can go now. Returns what the next look waits for.
+    /// Begins an erasure if none is in progress, and advances it as far as possible now. Returns a human-readable
+    /// reason for the status to show if the erasure becomes overdue.
     async fn erase(&mut self, reclaimer: &mut Reclaimer) -> Result<String, Failure> {
         let mut erasure = match self.erasure.take() {
             Some(erasure) => erasure,
@@ -187,7 +197,8 @@ impl Eraser {
         })
     }
 
-    /// Returns what the erasure waits for; `None` at its end.
+    /// Compacts the state if that is due, and purges the sealed log segments. Returns a human-readable description of
+    /// what the erasure is still waiting for, or `None` if it is complete.
     async fn advance(
         &self,
         erasure: &mut Erasure,
@@ -195,7 +206,8 @@ impl Eraser {
     ) -> Result<Option<String>, Failure> {
         let now_ms = self.now_ms();
         let index = reclaimer.applied_index();
-        // What is dropped later still leaves the tables in time while an erasure waits for something else.
+        // Compact again periodically while the erasure is blocked by something else, so that contents dropped later
+        // still leave the tables in time.
         let is_due = erasure.compacted.is_none_or(|(index, at_ms)| {
             self.context.store.changed_index() > index
                 && now_ms >= at_ms + self.share_ms(self.begins_percent())
@@ -227,7 +239,8 @@ impl Eraser {
         Ok(log_waits_for.or(tables_wait_for).map(str::to_owned))
     }
 
-    /// Purges the sealed segments. Returns what that waits for; `None` if they are gone.
+    /// Purges the sealed log segments. Returns a human-readable description of what blocks the purge, or `None` if the
+    /// segments are gone.
     async fn purge(
         &self,
         sealed_index: u64,
@@ -238,7 +251,7 @@ impl Eraser {
         if !log.has_sealed() {
             return Ok(None);
         }
-        // A new leader may have truncated the log since.
+        // A new leader may have truncated the log since the segments were sealed.
         let last = sealed_index.min(log.bounds().next.saturating_sub(1));
         let raft = &context.raft;
         let metrics = context.raft.metrics();
@@ -285,7 +298,8 @@ impl Eraser {
         BEGINS_PERCENT[(self.context.config.node_id % 3) as usize]
     }
 
-    /// Returns true if contents have waited for an erasure for this part of the time.
+    /// Returns true if dropped contents have been waiting for erasure for at least `percent` percent of
+    /// `storage.erase_within_ms`.
     fn has_waited(&self, percent: u64) -> bool {
         let since_ms = self.record.since_ms;
         since_ms.is_some_and(|ms| self.now_ms() >= ms + self.share_ms(percent))
@@ -303,7 +317,8 @@ impl Eraser {
 async fn compact(erasure: &mut Erasure, reclaimer: &mut Reclaimer) -> Result<(), Failure> {
     reclaimer.compact(vec![everything()]).await?;
     if erasure.compacted.is_none() {
-        // A backup that began meanwhile has files from before the last step.
+        // A backup that began during the compaction pins table files from before the last step, so the erasure must
+        // wait for those files too.
         let tables = table_files(reclaimer).await?.into_iter();
         erasure
             .tables
@@ -312,7 +327,7 @@ async fn compact(erasure: &mut Erasure, reclaimer: &mut Reclaimer) -> Result<(),
     Ok(())
 }
 
-/// All table files, in order.
+/// Returns all of the state store's table files, sorted.
 async fn table_files(reclaimer: &Reclaimer) -> Result<Vec<TableFile>, Failure> {
     let context = &reclaimer.context;
     let files = context.read_store_as(&reclaimer.reader, StateStore::table_files);

@@ -12,7 +12,8 @@ pub(crate) use ordo_wire::shape::{
     Shape, WORK, void_excess,
 };
 
-/// Headers in one frame beyond those that its messages may have. They are scanned and not decoded.
+/// Maximum number of excess headers in one frame, that is, headers beyond the limit per message. Excess headers are
+/// scanned but never decoded.
 const EXCESS_MAX: u32 = DECODED_BYTES_MAX;
 
 const LIMITS: Limits = Limits {
@@ -23,8 +24,9 @@ const LIMITS: Limits = Limits {
     excess_headers_max: EXCESS_MAX,
 };
 
-/// Refuses a message that weighs too much or is malformed. Returns true if it has excess headers: those weigh nothing
-/// and must not be decoded, see [`void_excess`].
+/// Fails if a gRPC message is malformed or its estimated decoded size is too large. Returns true if the message has
+/// excess headers (beyond the limit per Ordo message), which the estimate leaves out and which therefore must not be
+/// decoded: see [`void_excess`].
 pub(crate) fn check(message: &[u8], shape: &Shape) -> Result<bool, Failure> {
     match shape::check(message, shape, &LIMITS) {
         Ok(excess) => Ok(excess),

@@ -1,14 +1,15 @@
-//! The beginning of a gRPC message whose end has not arrived.
+//! A buffer for a gRPC message that has arrived only in part.
 
 use super::PREFIX_BYTES;
 use bytes::Bytes;
 use std::mem;
 
-/// Size from which on a block does not grow, in bytes.
+/// Size in bytes at which a block stops growing and a new block is started.
 const BLOCK_BYTES: usize = 32 * 1024;
 
-/// The bytes so far, in blocks. One buffer would be copied whenever it grows, megabytes at a time, while every other
-/// stream waits; and the chunks as they came would each keep a buffer of their connection alive, even for one byte.
+/// The bytes received so far of an incomplete gRPC message, stored in blocks. A single buffer would be copied as it
+/// grows, megabytes at a time, while all other streams wait. Keeping the original chunks would pin one of the
+/// connection's read buffers per chunk, even for a single byte.
 #[derive(Default)]
 pub(super) struct Partial {
     blocks: Vec<Vec<u8>>,
@@ -24,7 +25,7 @@ impl Partial {
         self.len == 0
     }
 
-    /// The message's prefix, once that is complete.
+    /// Returns the message's gRPC prefix, or `None` if the prefix is still incomplete.
     pub(super) fn prefix(&self) -> Option<[u8; PREFIX_BYTES]> {
         self.blocks.first()?.first_chunk().copied()
     }
@@ -37,7 +38,7 @@ impl Partial {
         }
     }
 
-    /// Takes all bytes, in one piece.
+    /// Returns all buffered bytes as one contiguous buffer, and leaves `self` empty.
     pub(super) fn take(&mut self) -> Bytes {
         let Self { blocks, len } = mem::take(self);
         let mut blocks = blocks.into_iter();
