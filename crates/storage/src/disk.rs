@@ -1,7 +1,8 @@
-//! The disk as the log uses it: one flat directory of files.
+//! The file system interface of the Raft log: one flat directory of files.
 //!
-//! The log reaches its files only through these two traits, so that a simulation can replace the disk by one that tears
-//! writes and loses unsynced data. They are synchronous on purpose: one thread does all the writing.
+//! The log accesses files only through [`Disk`] and [`DiskFile`], so that a simulation can substitute a disk that tears
+//! writes and loses unsynced data. Both traits are synchronous on purpose, because one dedicated thread does all the
+//! writing.
 
 #[cfg(target_os = "linux")]
 use rustix::fs::{Advice, OFlags, fcntl_getfl, fcntl_setfl};
@@ -14,29 +15,29 @@ use std::sync::Arc;
 /// A directory that holds only files.
 ///
 /// Names are plain file names. A directory operation is durable only after [`Disk::sync_directory`] has returned, and
-/// data written to a file only after its [`DiskFile::sync_data`] has.
+/// data written to a file only after [`DiskFile::sync_data`] has returned for that file.
 pub trait Disk: Send + Sync + 'static {
-    /// Creates `name` for reading and writing, empty; an existing file of that name is lost.
+    /// Creates the empty file `name` for reading and writing. An existing file of that name is overwritten.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens `name` for reading and writing; `NotFound` where there is none.
+    /// Opens the file `name` for reading and writing. Fails with `NotFound` if the file does not exist.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// The names of all files, sorted.
+    /// Returns the names of all files, sorted.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Renames a file; an existing file named `to` is replaced.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file. Handles that are open still read it.
+    /// Removes a file. Handles that are already open can still read the file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes creations, renames and removals durable.
+    /// Makes all earlier file creations, renames and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
 }
 
-/// One open file.
+/// An open file of a [`Disk`].
 pub trait DiskFile: Send + Sync + 'static {
-    /// Fills `buffer` from `offset` on; `UnexpectedEof` where the file ends before that.
+    /// Fills `buffer` with the bytes that start at `offset`. Fails with `UnexpectedEof` if the file is too short.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all of `data` at `offset`, and extends the file if necessary.
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()>;
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Returns true if the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
@@ -46,18 +47,19 @@ pub trait DiskFile: Send + Sync + 'static {
     fn set_len(&self, length: u64) -> io::Result<()>;
     /// Makes the file's bytes and length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
-    /// Drops what the system keeps of the file in memory, where it can: nobody will read it soon. Its bytes must be synced.
+    /// Advises the operating system to evict the file from the page cache, where that is supported. The file must have
+    /// been synced, because dirty pages are not evicted.
     fn drop_cache(&self) {}
-    /// Writes zeros from `from` up to, not including, `to`.
+    /// Writes zeros to the byte range `from..to`.
     ///
-    /// Writing the blocks, and not only reserving them, is the point: overwriting blocks that were written before needs
-    /// no change of the file's metadata, which doubles the number of syncs a second.
+    /// The blocks must be written and not merely reserved. Overwriting an already written block changes no file
+    /// metadata, so the log achieves twice as many syncs per second.
     fn preallocate(&self, from: u64, to: u64) -> io::Result<()> {
         write_zeros(self, from, to)
     }
 }
 
-/// Writes zeros from memory that begins with a page, as `O_DIRECT` wants it.
+/// Writes zeros to the byte range `from..to` from a page-aligned buffer, as `O_DIRECT` requires.
 fn write_zeros(file: &(impl DiskFile + ?Sized), from: u64, to: u64) -> io::Result<()> {
     const CHUNK: usize = 512 << 10;
     const PAGE: usize = 4 << 10;
@@ -72,7 +74,7 @@ fn write_zeros(file: &(impl DiskFile + ?Sized), from: u64, to: u64) -> io::Resul
     Ok(())
 }
 
-/// A directory of the file system.
+/// A [`Disk`] backed by a directory of the real file system.
 #[derive(Debug)]
 pub struct FileDisk {
     directory: PathBuf,
@@ -80,7 +82,7 @@ pub struct FileDisk {
 }
 
 impl FileDisk {
-    /// Opens `directory`, and creates it and its parents where they are missing.
+    /// Opens `directory`, creating the directory and any missing parents.
     pub fn open(directory: impl Into<PathBuf>) -> io::Result<Self> {
         let directory = directory.into();
         if !directory.is_dir() {
@@ -98,7 +100,7 @@ impl FileDisk {
         })
     }
 
-    /// Uses an existing `directory`, and opens its files for reading only.
+    /// Returns a disk over the existing `directory` that opens files read-only.
     pub(crate) fn to_read(directory: PathBuf) -> Self {
         Self {
             directory,
@@ -106,7 +108,7 @@ impl FileDisk {
         }
     }
 
-    /// The directory's path.
+    /// Returns the directory's path.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -122,10 +124,10 @@ impl FileDisk {
     }
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, which makes the file creations, renames and removals in it durable.
 ///
 /// # Errors
-/// Those of opening and syncing it. They do not name the directory.
+/// If the directory cannot be opened or synced. The error does not include the path.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
@@ -198,12 +200,14 @@ impl DiskFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn preallocate(&self, from: u64, to: u64) -> io::Result<()> {
-        // Nobody will read these zeros, and to keep them in memory costs more than all else that the log does.
+        // Bypass the page cache with `O_DIRECT`. The zeros are never read, and caching them would cost more than all of
+        // the log's other work.
         let flags = fcntl_getfl(&self.0)?;
         if fcntl_setfl(&self.0, flags | OFlags::DIRECT).is_ok() {
             let written = write_zeros(self, from, to);
             fcntl_setfl(&self.0, flags)?;
-            // Some file systems take the flag, and then no such write.
+            // Some file systems accept the `O_DIRECT` flag but reject the write. Fall back to a buffered write in that
+            // case.
             if !matches!(&written, Err(error) if error.kind() == io::ErrorKind::InvalidInput) {
                 return written;
             }

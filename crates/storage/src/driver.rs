@@ -1,26 +1,28 @@
-//! Runs long work: on threads in production, and as tasks in a simulation.
+//! Runs long-running work on dedicated threads in production, and as async tasks in a simulation.
 //!
-//! Such work would block the async runtime, which consensus and the streams share. But a simulation must replay exactly
-//! from its seed, and no seed controls the order in which threads run. [`Driver`] lets the same code do both.
+//! Such work would block the async runtime, which consensus and the client streams share. But a simulation must replay
+//! exactly from its seed, and no seed controls thread scheduling. [`WorkDriver`] lets the same code run either way.
 
 use std::future::Future;
 use std::thread;
 use std::time::Duration;
 
-/// Runs long work. The order in which threads run depends on no seed, so a simulation only has tasks.
+/// Selects how long-running work is executed. Simulations use only tasks, because thread scheduling is not
+/// deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Driver {
-    /// Threads of their own, so that long work holds nothing up.
+    /// Each piece of work gets a dedicated thread, so that the async runtime is not blocked.
     Threads,
-    /// Tasks of the current runtime.
+    /// Each piece of work runs as a task on the current async runtime.
     Tasks,
 }
 
 impl Driver {
-    /// Runs `work` to completion. It must not await timers or sockets; channels are fine.
+    /// Starts `work` in the background, on a thread called `name` or as a task. The future may await channels, but not
+    /// timers or sockets.
     ///
     /// # Panics
-    /// Outside of a tokio runtime, or if the system can't start a thread.
+    /// If called outside of a tokio runtime, or if the system can't start a thread.
     pub fn spawn(self, name: &str, work: impl Future<Output = ()> + Send + 'static) {
         let runtime = tokio::runtime::Handle::current();
         match self {
@@ -34,7 +36,8 @@ impl Driver {
     }
 }
 
-/// Lets simulated work take time. Without a duration, it needs no timer.
+/// Sleeps for `duration`, so that simulated work takes simulated time. A zero duration returns at once without using a
+/// timer.
 pub(crate) async fn pause(duration: Duration) {
     if !duration.is_zero() {
         tokio::time::sleep(duration).await;

@@ -1,6 +1,7 @@
-//! The interface for running a state store on another ordered map than RocksDB, and the encoding of the map's rows.
+//! The traits for running a state store on an ordered key-value map other than RocksDB, and the encoding of the map's
+//! rows.
 //!
-//! See [`StateStore::open_with`](crate::StateStore::open_with). The log's counterpart is [`Disk`](crate::Disk).
+//! See [`StateStore::open_with`](crate::StateStore::open_with). The Raft log's counterpart is [`Disk`](crate::Disk).
 
 pub use crate::store::codec::{decode as decode_row, put_mutations};
 pub use crate::store::engine::{AfterRead, Batch, Cursor, Engine, EngineFactory, ReadJob, Sizes};

@@ -1,21 +1,21 @@
 //! Errors of the Raft log, and of the state store with its snapshots.
 //!
-//! A failed write or sync is never retried, because what it left on the disk is unknown. The first failure is instead
-//! reported to every waiting and later caller, so both error types are cheap to clone.
+//! A failed write or sync is never retried, because the contents of the disk are then unknown. The first failure is
+//! instead reported to every waiting and later caller, so both error types are cheap to clone.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// An error of the Raft log. Cheap to clone: a failed sync is reported to everybody who waited for it.
+/// An error of the Raft log. Cheap to clone, because a failed sync is reported to every caller that was waiting for it.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
-    /// Bytes that were known to be on the disk are not the ones written. The log can't be opened, or stops.
+    /// Data that is known to have been synced is corrupt. The log refuses to open, or stops if already open.
     #[error("log file {file} is damaged at offset {offset}: {what}")]
     Damage {
         /// The file's name in the log directory.
         file: String,
-        /// Offset of the batch, slot or header that does not check.
+        /// The file offset of the batch, meta slot or header that failed verification.
         offset: u64,
         /// Description of the damage.
         what: String,
@@ -25,38 +25,38 @@ pub enum LogError {
     Missing {
         /// The file's name in the log directory.
         file: String,
-        /// Reason why it is required.
+        /// The reason why the file must exist.
         what: &'static str,
     },
-    /// The disk refused an operation.
+    /// A file operation failed.
     #[error("cannot {action} log file {file}: {error}")]
     Io {
-        /// The operation.
+        /// The operation that failed, as a verb for the error message.
         action: &'static str,
         /// The file's name in the log directory.
         file: String,
         /// The operating system's error.
         error: Arc<io::Error>,
     },
-    /// An entry does not follow the log's last one.
+    /// An index given to an append or a purge would leave a gap or an overlap in the log.
     #[error("log index {index} is out of order: expected {expected}")]
     OutOfOrder {
-        /// The index given.
+        /// The index that the caller passed.
         index: u64,
         /// The expected index.
         expected: u64,
     },
-    /// A record is larger than a segment can ever hold.
+    /// A record exceeds the maximum record length.
     #[error("log record {index} has {bytes} bytes, more than the limit of {limit}")]
     TooLarge {
         /// The record's index.
         index: u64,
-        /// Its length in bytes.
+        /// The record's length in bytes.
         bytes: u64,
         /// The limit in bytes.
         limit: u64,
     },
-    /// A record's bytes are intact, but this version can't interpret them.
+    /// A record passed the checksum test, but this version of Ordo can't decode the record.
     #[error("log record {index} cannot be read: {what}")]
     Unreadable {
         /// The record's index.
@@ -64,11 +64,11 @@ pub enum LogError {
         /// Description of the problem.
         what: String,
     },
-    /// An earlier write or sync failed. Nothing is written any more, even if the disk works again: after a failed sync
-    /// its contents are unknown.
+    /// An earlier write or sync failed. The log refuses all further writes even if the disk recovers, because the file
+    /// contents are unknown after a failed sync.
     #[error("the log accepts no more writes after an earlier failure: {0}")]
     Failed(Arc<LogError>),
-    /// The log's writer ended in a panic, which was printed. This is a bug.
+    /// The log's writer thread panicked, which is a bug. The panic message has already been printed.
     #[error("the log's writer panicked")]
     Panicked,
     /// The log was closed.
@@ -94,7 +94,7 @@ impl LogError {
         }
     }
 
-    /// The error that later operations get after this one.
+    /// Returns the error to report to every operation that follows this failure.
     pub(crate) fn sticky(&self) -> Self {
         match self {
             Self::Failed(_) | Self::Closed => self.clone(),
@@ -117,29 +117,30 @@ impl From<LogError> for io::Error {
     }
 }
 
-/// An error of the state store. Cheap to clone: the first failure is reported to all later callers.
+/// An error of the state store. Cheap to clone, because the first failure is reported to all later callers.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
-    /// Stored data is missing, or is not the data written. The node must stop: it never guesses.
+    /// Stored data is missing or corrupt. The node must stop rather than guess at the state.
     #[error("the state store in {directory} is damaged: {what}")]
     Damage {
         /// The directory of the table files.
         directory: String,
-        /// Description of the damage, with the name of the file if one is to blame.
+        /// A description of the damage, including the affected file's name if known.
         what: String,
     },
-    /// A snapshot does not match its manifest, or has no readable manifest.
+    /// A snapshot's files do not match the snapshot's manifest, or the manifest is unreadable.
     #[error("snapshot {directory} is damaged: {what}")]
     SnapshotDamage {
         /// The snapshot's directory.
         directory: String,
-        /// Description of the damage, with the name of the file if one is to blame.
+        /// A description of the damage, including the affected file's name if known.
         what: String,
     },
-    /// A peer sent something else than it had announced. Only the transfer is void.
+    /// An incoming snapshot was rejected, for example because the data does not match the manifest or does not fit on
+    /// this node. Only the transfer fails; the node keeps running.
     #[error("the snapshot received is not usable: {0}")]
     Transfer(String),
-    /// A pinned snapshot was removed while it was being read. Only its backup is void.
+    /// A snapshot that a backup was reading was removed to free disk space. Only that backup fails.
     #[error(
         "its snapshot was removed because the node needs the disk space; free some, or enlarge the disk"
     )]
@@ -147,25 +148,26 @@ pub enum StoreError {
     /// A file operation failed.
     #[error("cannot {action} {path}: {error}")]
     Io {
-        /// The operation.
+        /// The operation that failed, as a verb for the error message.
         action: &'static str,
         /// The file or directory.
         path: String,
         /// The operating system's error.
         error: Arc<io::Error>,
     },
-    /// RocksDB failed for another reason than damage: a full disk, a disk that refuses, or a directory that another
-    /// process has open.
+    /// RocksDB failed for a reason other than corruption, such as a full disk, an I/O error, or a directory that
+    /// another process has open.
     #[error("the state store in {directory} cannot {action}: {what}")]
     Engine {
         /// The directory of the table files.
         directory: String,
-        /// The operation.
+        /// The operation that failed, as a verb for the error message.
         action: &'static str,
         /// RocksDB's error message.
         what: String,
     },
-    /// A committed log entry can't be interpreted: it is damaged, or from a later version.
+    /// A committed log entry can't be applied, because the entry is corrupt, out of order, or from a later version of
+    /// Ordo.
     #[error("log entry {index} cannot be applied: {what}")]
     Entry {
         /// The entry's index.
@@ -178,10 +180,10 @@ pub enum StoreError {
     Invariant {
         /// The last applied index.
         index: u64,
-        /// The invariant and the interface.
+        /// A description of the violated invariant and the affected interface.
         what: String,
     },
-    /// The log begins after the stored state: the entries in between are lost.
+    /// The log has been purged beyond the stored state's last applied entry, so the entries in between are lost.
     #[error(
         "the state is at log index {applied}, but the log is purged through {purged}: the state directory does not belong to this log"
     )]
@@ -191,13 +193,13 @@ pub enum StoreError {
         /// The last purged index.
         purged: u64,
     },
-    /// An earlier operation failed; nothing is written any more.
+    /// An earlier operation failed, so the store refuses all further writes.
     #[error("the state accepts no more changes after an earlier failure: {0}")]
     Failed(Arc<StoreError>),
-    /// The machine thread ended in a panic, which was printed. This is a bug.
+    /// The machine thread panicked, which is a bug. The panic message has already been printed.
     #[error("the state machine panicked")]
     Panicked,
-    /// The state machine has ended.
+    /// The machine thread has exited and accepts no more jobs.
     #[error("the state machine has stopped")]
     Stopped,
 }
@@ -219,7 +221,7 @@ impl StoreError {
         }
     }
 
-    /// The error that later operations get after this one.
+    /// Returns the error to report to every operation that follows this failure.
     pub(crate) fn sticky(&self) -> Self {
         match self {
             Self::Failed(_) | Self::Stopped => self.clone(),

@@ -5,18 +5,20 @@
 //!        ▲                                    │
 //!        └──── tail in memory, index of segments ◄┘
 //! ```
-//! [`Log`] queues work and makes it readable at once; [`LogWriter`] writes everything that is queued together, syncs
-//! once, and only then notifies those who wait. The writer is plain synchronous code: [`LogWriter::spawn`] drives it
-//! from a thread, and a simulation may call [`LogWriter::step`] itself.
+//! [`Log`] queues operations, and readers see their effect at once. [`LogWriter`] writes everything that is queued,
+//! syncs once (group commit), and only then notifies the waiting callers. The writer is plain synchronous code:
+//! [`LogWriter::spawn`] drives it from a thread, and a simulation may call [`LogWriter::step`] directly.
 //!
-//! Guarantees, whatever happens to the machine:
-//! - Acknowledged records are there after a restart, in order, unless they were truncated or purged since.
-//! - Truncated records, and those behind the point where recovery cut the log, never read as valid again: each of these
-//!   operations starts a new salt or is itself a record.
-//! - Bytes that are known to be synced and don't check are damage: opening fails, and the error names file and offset.
-//!   "Known" means that a later marker says so; every batch carries one, and an idle writer writes one more. Only data
-//!   above the highest marker may be torn, and is cut.
-//! - The first failed write or sync is the last one: it is reported to everybody who waits, and to all later callers.
+//! These guarantees hold across any crash or power loss:
+//! - Acknowledged records survive a restart, in order, unless they have since been truncated or purged.
+//! - Truncated records, and records beyond a torn write that recovery discarded, never become valid again. A truncation
+//!   is itself logged as a record, and recovery switches to a new salt, the random value that every later batch must
+//!   carry.
+//! - If data that is known to be synced fails verification, opening fails with an error that names the file and offset.
+//!   Data is known to be synced if a later batch's sync marker, the synced position stored in every batch header,
+//!   covers the data. An idle writer appends an empty batch for this purpose. Only data beyond the highest marker can
+//!   be a torn write, which recovery discards.
+//! - The log stops writing at the first failed write or sync, and reports that error to all waiting and later callers.
 //!
 //! `docs/internals/storage-format.md` has the layout byte by byte.
 
@@ -47,31 +49,36 @@ pub use thread::LogThread;
 pub(crate) use verify::LogCursor;
 pub use writer::{LogWriter, Step};
 
-/// Source of salts.
+/// A generator of salts: the random values that distinguish current batches from stale data in a segment file.
 pub type SaltSource = Box<dyn FnMut() -> u64 + Send>;
 
-/// Callback for an operation that is on the disk, or has failed. Runs on the writer's thread: keep it short.
+/// A callback that runs when an operation has become durable or has failed. Must be short, because it runs on the
+/// writer's thread.
 pub type Done = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 /// Layout and limits of the log.
 pub struct LogOptions {
-    /// Length of a segment file. A record that needs more gets a segment of its own length.
+    /// The length of a segment file. A record that does not fit gets a longer segment to itself.
     pub segment_bytes: u64,
-    /// Bytes of records kept in memory for readers, beyond those that are not synced yet.
+    /// The maximum size in bytes of the newest records that are cached in memory for readers. Unsynced records stay in
+    /// memory even beyond this limit.
     pub tail_bytes: usize,
-    /// Most bytes written for one sync.
+    /// The maximum number of bytes that share one sync. The last append of a group may exceed the limit.
     pub group_bytes_max: usize,
-    /// Size at which a batch ends, in bytes. A batch is always read back as a whole.
+    /// The size in bytes at which the writer starts a new batch of records. Reading any record reads its whole batch.
     pub batch_bytes_max: usize,
-    /// Most unused segment files kept for reuse.
+    /// The maximum number of unused segment files that are kept for reuse.
     pub spare_files_max: usize,
-    /// Distance in a file between two entries of the in-memory index, in bytes.
+    /// The spacing in bytes of the sparse in-memory index, which maps log indexes to file positions.
     pub index_step_bytes: u64,
-    /// Time without work after which the writer writes a marker.
+    /// The idle time after which the writer appends a sync marker: an empty batch which records that the previous
+    /// batches are synced.
     pub idle_marker_after: Duration,
-    /// Time without a sync after which the writer tries the disk, so that [`Log::write_latency`] shows one that hangs.
+    /// The time without a sync after which the writer makes a test write, so that [`Log::write_latency`] reveals a hung
+    /// disk even on an idle node. `None` disables these probes.
     pub probe_after: Option<Duration>,
-    /// Random values that no earlier use of a file had. A simulation passes a seeded source.
+    /// The source of random salts, which distinguish new batches from stale data in a reused file and so must not
+    /// repeat. A simulation passes a seeded source.
     pub salt: SaltSource,
 }
 
@@ -105,31 +112,31 @@ impl fmt::Debug for LogOptions {
     }
 }
 
-/// A Raft vote.
+/// A Raft vote, as the log stores it in the meta file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vote {
-    /// The term.
+    /// The term in which the vote was cast.
     pub term: u64,
-    /// The node that gets the vote.
+    /// The candidate that was voted for.
     pub node_id: u64,
-    /// True once a quorum has granted it.
+    /// True once a quorum has granted the vote, so that the candidate is the leader.
     pub committed: bool,
 }
 
-/// End of the purged part of the log: the id of the last entry that is gone.
+/// The end of the log's purged prefix, given as the id of the last purged entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PurgePoint {
-    /// Term of the entry's leader.
+    /// The term of the last purged entry.
     pub term: u64,
-    /// The entry's leader.
+    /// The node id of the leader that wrote the last purged entry.
     pub node_id: u64,
-    /// The entry's index.
+    /// The index of the last purged entry.
     pub index: u64,
 }
 
 const HEAD_BYTES_MAX: usize = 23;
 
-/// The first bytes of a record, held by value, so that a header can be put in front of a payload without copying it.
+/// The first bytes of a record, stored inline so that a header can precede a payload without copying the payload.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     length: u8,
@@ -143,7 +150,7 @@ impl Head {
         bytes: [0; HEAD_BYTES_MAX],
     };
 
-    /// Holds `data`, which can't be longer than 23 bytes: anything longer does not compile.
+    /// Creates a head from `data`. An array longer than 23 bytes is a compile error.
     pub fn new<const N: usize>(data: [u8; N]) -> Self {
         const { assert!(N <= HEAD_BYTES_MAX, "a record's head holds 23 bytes") };
         let mut bytes = [0; HEAD_BYTES_MAX];
@@ -154,30 +161,31 @@ impl Head {
         }
     }
 
-    /// The bytes.
+    /// Returns the head's bytes.
     pub fn as_slice(&self) -> &[u8] {
         &self.bytes[..usize::from(self.length)]
     }
 }
 
-/// One record. On the disk it is `head` followed by `body`; a record read from there has all its bytes in `body`.
+/// A record of the log, stored on disk as `head` followed by `body`. A record that was read from disk has an empty
+/// `head` and all of its bytes in `body`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Record {
     /// The record's index in the log.
     pub index: u64,
-    /// The first bytes.
+    /// The first bytes of the record.
     pub head: Head,
-    /// The rest.
+    /// The bytes that follow `head`.
     pub body: Bytes,
 }
 
 impl Record {
-    /// Length of head and body in bytes.
+    /// Returns the combined length of head and body in bytes.
     pub fn len(&self) -> usize {
         self.head.as_slice().len() + self.body.len()
     }
 
-    /// Head and body in one piece, as on the disk.
+    /// Concatenates head and body, as they are stored on disk.
     pub fn into_payload(self) -> Bytes {
         match self.head.as_slice() {
             [] => self.body,
@@ -202,7 +210,7 @@ impl fmt::Debug for Record {
     }
 }
 
-/// Greatest length of a record in bytes. Lengths are 32 bits on the disk, and a batch must hold at least one record.
+/// The maximum length of a record in bytes. Lengths are stored in 32 bits, and a record must fit into one batch.
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 
 /// A handle to the log. Cheap to clone, and usable from any thread.
@@ -220,48 +228,48 @@ impl fmt::Debug for Log {
     }
 }
 
-/// Range of indexes in the log: from `first` up to, not including, `next`.
+/// The half-open range `first..next` of the indexes that the log contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogBounds {
-    /// The lowest index held, if any is.
+    /// The index of the first record. Equals `next` if the log is empty.
     pub first: u64,
-    /// Index of the next record.
+    /// The index that the next appended record must have.
     pub next: u64,
-    /// End of the purged part, if anything was purged.
+    /// The last purged entry, or `None` if the log has never been purged.
     pub purge: Option<PurgePoint>,
 }
 
 impl LogBounds {
-    /// The highest index held, if any.
+    /// Returns the index of the last record, or `None` if the log is empty.
     pub fn last(&self) -> Option<u64> {
         (self.next > self.first).then(|| self.next - 1)
     }
 }
 
 impl Log {
-    /// Opens the log in `disk`'s directory, or creates one there.
+    /// Opens the log in `disk`'s directory, or creates a new log there.
     ///
-    /// Reads and checks everything in the directory. After this call nothing is written unless the returned writer is
-    /// driven.
+    /// Reads and verifies every segment. Later operations reach the disk only if the caller drives the returned writer.
     ///
     /// # Errors
-    /// [`LogError::Damage`] and [`LogError::Missing`] if synced bytes are not the ones written. The directory is left
-    /// unchanged then, except that a torn meta slot may have been written again.
+    /// [`LogError::Damage`] or [`LogError::Missing`] if synced data is corrupt or missing. The directory is then left
+    /// unchanged, except that a torn slot of the meta file may have been rewritten.
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Self, LogWriter), LogError> {
         let (shared, writer) = recovery::open(disk, options)?;
         Ok((Self { shared }, writer))
     }
 
-    /// Opens an existing log for reading. Checks everything as [`Log::open`] does, but changes nothing on the disk.
+    /// Opens an existing log for reading. Verifies the files as [`Log::open`] does, but changes nothing on the disk.
     pub(crate) fn open_to_read(disk: &dyn Disk) -> Result<Self, LogError> {
         recovery::open_to_read(disk).map(|shared| Self { shared })
     }
 
-    /// Replaces whatever is in `disk`'s directory by an empty log that continues after `point`, with the vote of that
-    /// entry's leader. The log is durable and closed when this returns.
+    /// Replaces the contents of `disk`'s directory with an empty log that is purged through `point`. The saved vote is
+    /// a committed vote for the leader that wrote the entry at `point`. The log is durable and closed when this
+    /// returns.
     ///
     /// # Errors
-    /// A disk that refuses.
+    /// If a file operation fails.
     pub fn create_after(
         disk: Arc<dyn Disk>,
         options: LogOptions,
@@ -277,7 +285,7 @@ impl Log {
             node_id: point.node_id,
             committed: true,
         };
-        // The log records a failure of any of these steps.
+        // The results of these steps can be ignored, because `log.failure()` below returns any write error.
         log.save_vote(vote, Box::new(drop));
         log.purge(point)?;
         while writer.step() == Step::Worked {}
@@ -286,7 +294,7 @@ impl Log {
         log.failure().map_or(Ok(()), Err)
     }
 
-    /// Appends records. They are readable when this returns, and durable when `done` is called with `Ok`.
+    /// Appends records. The records are readable when this returns, and durable when `done` is called with `Ok`.
     ///
     /// `done` is called in every case, even if this returns an error.
     ///
@@ -303,147 +311,155 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the records at `from` and above. Readers see it at once; the disk follows in order.
+    /// Removes the records at index `from` and above. Readers see the effect at once, and the writer persists the
+    /// truncation in queue order.
     pub fn truncate(&self, from: u64) -> Result<(), LogError> {
         self.shared.truncate(from)
     }
 
-    /// Removes the records up to and including `point`. If `point` lies past the end, the log is empty and goes on
-    /// behind it. Readers see it at once; the disk follows in order. A point below an earlier one has no effect.
+    /// Removes the records up to and including `point`. If `point` is beyond the last record, the log becomes empty and
+    /// continues at the index after `point`. A point at or below an earlier purge point has no effect.
+    ///
+    /// Readers see the effect at once, and the writer persists the purge in queue order.
     ///
     /// # Errors
-    /// [`LogError::OutOfOrder`] if entries between `point` and the log's first one never existed.
+    /// [`LogError::OutOfOrder`] if there would be a gap between `point` and the log's first record.
     pub fn purge(&self, point: PurgePoint) -> Result<(), LogError> {
         self.shared.purge(point)
     }
 
-    /// Saves a vote. It is durable when `done` is called with `Ok`, and [`Log::vote`] returns it from then on.
+    /// Saves a vote. Once `done` is called with `Ok`, the vote is durable and [`Log::vote`] returns it.
     pub fn save_vote(&self, vote: Vote, done: Done) {
         self.shared.enqueue_or_fail(Op::Vote { vote, done });
     }
 
-    /// Calls `done` once everything queued before is durable.
+    /// Calls `done` once all previously queued operations are durable.
     pub fn flush(&self, done: Done) {
         self.shared.enqueue_or_fail(Op::Flush { done });
     }
 
-    /// Notes the last committed index. This costs no sync: the next batch, or the marker of an idle writer, carries it
-    /// to the disk.
+    /// Records the last committed index. This needs no extra sync, because the index is stored in the header of the
+    /// next batch, which may be the empty batch that an idle writer appends.
     pub fn set_committed(&self, index: u64) {
         self.shared.lock().set_committed(index);
     }
 
-    /// The last known committed index, never above the last record's.
+    /// Returns the last index known to be committed, which never exceeds the last record's index.
     pub fn committed(&self) -> Option<u64> {
         self.shared.lock().committed
     }
 
-    /// The last durable vote.
+    /// Returns the last vote that is durable on disk.
     pub fn vote(&self) -> Option<Vote> {
         self.shared.lock().vote
     }
 
-    /// Range of indexes in the log.
+    /// Returns the range of indexes that the log contains.
     pub fn bounds(&self) -> LogBounds {
         self.shared.lock().bounds()
     }
 
-    /// The highest index that was synced, purged ones included: this node may have acknowledged it to a leader.
+    /// Returns the highest index that has been synced, even if since purged. This node may have acknowledged entries up
+    /// to that index to a leader.
     pub fn last_synced_index(&self) -> Option<u64> {
         self.shared.lock().last_synced_index()
     }
 
-    /// Size of the log's files in bytes, unused ones included.
+    /// Returns the total size of the log's files in bytes, including the spare files kept for reuse.
     pub fn bytes_on_disk(&self) -> u64 {
         self.shared.bytes_on_disk()
     }
 
-    /// Bytes that a purge of all records and [`Log::remove_spares`] would free.
+    /// Returns the number of bytes that purging all records and calling [`Log::remove_spares`] would free.
     pub fn reclaimable_bytes(&self) -> u64 {
         self.shared.reclaimable_bytes()
     }
 
-    /// Bytes on the disk of the records from `index` on. It may be too high by [`LogOptions::index_step_bytes`] and a
-    /// batch.
+    /// Returns the disk space that the records from `index` on occupy, in bytes. The result may be too high by up to
+    /// [`LogOptions::index_step_bytes`] plus one batch.
     pub fn bytes_from(&self, index: u64) -> u64 {
         self.shared.lock().bytes_from(index)
     }
 
-    /// Removes the files that are kept for reuse, except one. The disk follows in order.
+    /// Queues the deletion of all but one of the spare segment files that are kept for reuse.
     pub fn remove_spares(&self) {
         self.shared.enqueue_or_fail(Op::RemoveSpares);
     }
 
-    /// Removes all spare files, and goes on in a new one. The segments written so far are removed when their records
-    /// are purged, and never reused, so that none of their bytes stay. The disk follows in order.
+    /// Queues a seal, which lets old log contents be erased from the disk. The writer deletes all spare files and
+    /// continues in a new file. The segments written so far become sealed: once their records are purged, they are
+    /// deleted instead of reused.
     pub fn seal(&self) {
         self.shared.enqueue_or_fail(Op::Seal);
     }
 
-    /// Removes the sealed segments that hold only purged records and are no longer read. The disk follows in order.
+    /// Queues the deletion of the segments that [`Log::seal`] has sealed, provided that they contain only purged
+    /// records and have no readers.
     pub fn remove_sealed(&self) {
         self.shared.enqueue_or_fail(Op::RemoveSealed);
     }
 
-    /// Returns true if the file of a segment that was sealed since the log was opened still exists.
+    /// Returns true if any segment that [`Log::seal`] has sealed since the log was opened is still on the disk.
     pub fn has_sealed(&self) -> bool {
         self.shared.has_sealed.load(Ordering::Relaxed)
     }
 
-    /// How often records were written and synced since the log was opened. Syncs of a new file's bytes and of the meta
-    /// file, which are rare, do not count.
+    /// Returns the number of times that records were written and synced since the log was opened. The rare syncs of new
+    /// segment files and of the meta file are not counted.
     pub fn syncs(&self) -> u64 {
         self.shared.syncs()
     }
 
-    /// Bytes of records written since the log was opened, with what fills their last blocks.
+    /// Returns the number of bytes written for records since the log was opened, including the padding to whole blocks.
     pub fn written_bytes(&self) -> u64 {
         self.shared.written_bytes()
     }
 
-    /// How long the writer waits for the disk.
+    /// Returns the latency of the writer's current and recent disk writes.
     pub fn write_latency(&self) -> WriteLatency {
         self.shared.stopwatch.read()
     }
 
-    /// Sets a callback for the duration of each write with its sync. Only the first call has an effect.
+    /// Sets a callback that receives the duration of each write, including the sync. Only the first call has an effect.
     pub fn on_sync(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
         let _ = self.shared.stopwatch.observer.set(Box::new(observe));
     }
 
-    /// Bytes of records held in memory.
+    /// Returns the size in bytes of the records that are held in memory.
     pub fn bytes_in_memory(&self) -> usize {
         self.shared.lock().tail_bytes
     }
 
-    /// The error that made the log fail, if it did. The node must stop then.
+    /// Returns the error that stopped the log, if any. The node must stop after such an error.
     pub fn failure(&self) -> Option<LogError> {
         self.shared.lock().failed.clone()
     }
 
-    /// Returns true if all of the log from `start` on is in memory, so that reading it touches no disk.
+    /// Returns true if all records from index `start` on are in memory, so that reading them needs no disk access.
     pub fn is_in_memory(&self, start: u64) -> bool {
         self.shared.lock().tail_first() <= start
     }
 
-    /// Reads the existing records of `start..end`, in order and without gaps, as they are at this moment.
+    /// Reads the records in `start..end` that the log currently contains, in order and without gaps.
     ///
-    /// Stops after the record with which the sum of lengths reaches `bytes_max`, so it returns at least one record if
-    /// there is one.
+    /// Stops after the record that brings the total length to `bytes_max` or more, so the limit never causes an empty
+    /// result.
     ///
     /// # Errors
-    /// [`LogError::Damage`] if a record on the disk does not check; [`LogError::Io`].
+    /// [`LogError::Damage`] if a record on the disk fails verification, or [`LogError::Io`] if a read fails.
     pub fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Record>, LogError> {
         let plan = self.shared.lock().plan_read(start, end, bytes_max);
         plan.run()
     }
 
-    /// Sets a callback for new work after the writer had none. Called once, before the writer is driven.
+    /// Sets the callback that wakes the writer when an operation is added to an empty queue. Call this once, before
+    /// driving the writer.
     pub fn on_work(&self, notify: impl Fn() + Send + Sync + 'static) {
         self.shared.set_notify(Box::new(notify));
     }
 
-    /// Refuses new operations. The writer finishes what is queued and then returns [`Step::Closed`].
+    /// Closes the log to new operations. The writer finishes the queued operations and then returns
+    /// [`WriterStep::Closed`].
     pub fn close(&self) {
         self.shared.close();
     }

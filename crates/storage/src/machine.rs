@@ -1,12 +1,13 @@
-//! The thread that owns the state: its observer, and the handles that reach it.
+//! The interface of the machine thread: the observer that runs on the thread, and the handles that send jobs to the
+//! thread.
 //!
 //! ```text
 //! openraft ── apply, install ──► Machine ──┐
 //! services, peers ── send, query ► MachineHandle ── queue ──► MachineLoop (one thread): State, StateStore, Observer
 //! ```
-//! One thread owns the state. It handles jobs in the order in which they arrived: apply batches of committed entries,
-//! events for the observer, and queries. So a query is answered at exactly one applied index, and an observer never
-//! sees a state and an event that don't belong together.
+//! One thread owns the state and handles jobs in arrival order: batches of committed entries to apply, events for the
+//! observer, and queries. A query is therefore answered at exactly one applied index, and the observer always sees a
+//! consistent state when it handles an event.
 
 pub(crate) mod job_loop;
 pub(crate) mod raft;
@@ -25,29 +26,30 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 
-/// Parts in which the state is handed over, at most; the rest follows at once.
+/// The maximum number of incremental save steps before a save. The changes that remain after that are written to the
+/// store in one step.
 const PARTS_MAX: u32 = 1_000;
 
-/// Watches the state machine: the leader's loops do. All methods run on the machine thread, so they must be short and
-/// never block.
+/// Receives notifications from the state machine. The leader loops are driven through this trait. All methods run on
+/// the machine thread, so they must be short and never block.
 pub trait Observer: Send + 'static {
-    /// Events that others may send to it through [`MachineHandle::send`].
+    /// The type of the events that other threads send to the observer through [`MachineHandle::send`].
     type Event: Send + 'static;
 
-    /// The state was loaded from the disk, before anything else happens.
+    /// Called once after the state has been loaded from the disk, before any other method.
     fn loaded(&mut self, _view: View<'_>) {}
 
-    /// A batch of entries was applied, and what is read from the store is there (not synced: the log provides
-    /// durability). The proposers have not been answered yet.
+    /// Called after a batch of entries has been applied, and before the proposers get their replies. The batch's rows
+    /// are already readable from the store, but not synced, since the Raft log provides durability.
     fn applied(&mut self, view: View<'_>, batch: &ApplyBatch);
 
-    /// An event has arrived.
+    /// Handles an event that was sent through [`MachineHandle::send`].
     fn event(&mut self, view: View<'_>, event: Self::Event);
 
-    /// A snapshot replaced the state: nothing known about the old one holds any more.
+    /// Called after a snapshot has replaced the state. Anything derived from the old state is now stale.
     fn installed(&mut self, view: View<'_>);
 
-    /// The queue is empty, which ends a burst. Everything gathered should be sent now.
+    /// Called when the job queue has drained. The observer should now send any output that it has buffered.
     fn idle(&mut self, view: View<'_>);
 }
 
@@ -66,47 +68,48 @@ impl Observer for () {
     fn idle(&mut self, _: View<'_>) {}
 }
 
-/// The state at one applied index.
+/// A read-only view of the state and the store at one applied index.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     /// The state in memory.
     pub state: &'a State,
-    /// Payloads, headers, records and events.
+    /// The store, for the data that is not kept in memory: payloads, headers, and the records and events of messages.
     pub store: &'a StateStore,
-    /// The last applied log index; 0 before the first.
+    /// The last applied log index, or 0 if no entry has been applied.
     pub applied_index: u64,
 }
 
-/// An apply batch: entries that were applied together.
+/// The outcome of a batch of log entries that were applied together.
 #[derive(Debug)]
 pub struct ApplyBatch {
-    /// Id of the last entry.
+    /// The id of the batch's last entry.
     pub last_log_id: LogId,
-    /// Effects that a leader has to act on, in the order of the entries.
+    /// The effects, which point to the parts of the state where apply left work for the leader, in the order of the
+    /// entries.
     pub effects: Vec<Effect>,
 }
 
-/// A kind of step on the machine thread, which takes one step at a time.
+/// The kinds of work that the machine thread does, as timed for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// A batch of entries is applied, from the first entry to the replies, including its write to the store.
+    /// Applying a batch of entries, including the write to the store and the replies.
     Apply,
-    /// The part of [`Step::Apply`] that waits for the store to accept the batch's changes.
+    /// The part of [`MachineStep::Apply`] that writes the batch's changes to the store.
     Write,
-    /// What is only in memory is handed over to the store, before a flush, or a part of it.
+    /// Writing all or some of the in-memory state's unsaved changes to the store, in preparation for a flush.
     Save,
-    /// A snapshot replaces the state.
+    /// Replacing the state with a snapshot.
     Install,
-    /// The observer handles an event.
+    /// Passing an event to the observer.
     Event,
-    /// A query is answered.
+    /// Answering a query.
     Query,
-    /// The observer handles the end of a burst.
+    /// Notifying the observer that the job queue has drained.
     Idle,
 }
 
 impl Step {
-    /// The step's name in metrics.
+    /// Returns the step's label in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -121,7 +124,7 @@ impl Step {
     }
 }
 
-/// Callback for every step and the time that it took, on the machine thread.
+/// A callback that receives the kind and duration of every step of the machine thread. Runs on that thread.
 #[derive(Clone)]
 pub struct StepWatch(pub Arc<dyn Fn(Step, Duration) + Send + Sync>);
 
@@ -134,24 +137,28 @@ impl fmt::Debug for StepWatch {
 /// Options of the state machine.
 #[derive(Debug, Clone)]
 pub struct MachineOptions {
-    /// Most entries in one apply batch.
+    /// The maximum number of log entries that are applied in one batch.
     pub batch_entries_max: usize,
-    /// Most bytes of entries in one apply batch; a single entry may be larger.
+    /// The total size of entries, in bytes, at which an apply batch ends. The last entry may exceed the limit.
     pub batch_bytes_max: usize,
-    /// Checks every invariant after every apply batch, which walks over all unfinished messages.
+    /// Whether to check all invariants after every apply batch. This is slow, because the check visits every unfinished
+    /// message.
     pub check_invariants: bool,
-    /// Accepts gaps between log indexes. Only openraft's own storage suite needs this; anywhere else a gap is damage.
+    /// Whether to accept gaps between the indexes of applied entries. Only openraft's storage test suite needs this;
+    /// otherwise a gap is a fatal error.
     pub allow_gaps: bool,
-    /// Percentage of the usual work after which the state is written to the disk for the first time after a start or a
-    /// snapshot. Nodes of a cluster apply the same entries: where they begin apart they do not all write at once.
+    /// The threshold for the first save of the state after a start or a snapshot, as a percentage of the normal amount
+    /// of unsaved changes. All nodes apply the same entries, so giving them different values keeps them from writing to
+    /// disk at the same time.
     pub first_saved_at: usize,
-    /// Callback for the duration of steps, for metrics only: no decision depends on it.
+    /// A callback that receives the duration of each step of the machine thread. Used only for metrics.
     pub steps: Option<StepWatch>,
-    /// The rules of apply: only simulations have others than those of [`Production`].
+    /// The rules that apply follows. Always [`Production`], except in simulations.
     pub rules: &'static dyn Rules,
-    /// Returns freed memory to the system. Called after the state was dropped, before a snapshot's is loaded.
+    /// Returns freed memory to the operating system. Called during snapshot installation, after the old state is
+    /// dropped and before the new state is loaded.
     pub release_memory: fn(),
-    /// Time that is added to the installation of a snapshot. Simulated storage would otherwise take none.
+    /// An artificial delay for installing a snapshot, which would otherwise be instantaneous on simulated storage.
     pub install_time: Duration,
 }
 
@@ -171,7 +178,7 @@ impl Default for MachineOptions {
     }
 }
 
-/// The machine has ended, or stopped after a failure.
+/// The error for a job that can't run because the machine thread has exited, either normally or after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the state machine has stopped")]
 pub struct Stopped;
@@ -196,18 +203,19 @@ impl<E> fmt::Debug for MachineHandle<E> {
 }
 
 impl<E: Send + 'static> MachineHandle<E> {
-    /// Queues an event for the observer. Events from one sender arrive in order; after the machine has ended they are
-    /// dropped.
+    /// Queues an event for the observer. Events from one sender arrive in order, and are dropped if the machine thread
+    /// has exited.
     ///
-    /// The queue has no limit of its own: the sender must have one (credits, a window, one event for each stream).
+    /// The queue is unbounded, so the sender must limit its events in flight, for example with credits, a window, or
+    /// one event per stream.
     pub fn send(&self, event: E) {
         let _ = self.jobs.send(Job::Event(event));
     }
 
-    /// Runs `question` on the machine thread, after everything that is in the queue.
+    /// Runs `question` on the machine thread, after all jobs that are already queued, and returns the result.
     ///
     /// # Errors
-    /// When the machine has ended.
+    /// If the machine thread has exited.
     pub async fn query<T: Send + 'static>(
         &self,
         question: impl FnOnce(View<'_>) -> T + Send + 'static,
@@ -220,7 +228,8 @@ impl<E: Send + 'static> MachineHandle<E> {
         answered.await.map_err(|_| Stopped)
     }
 
-    /// Sends a job that is answered, and waits for that.
+    /// Sends a job to the machine thread and awaits the result. `job` builds the job from the sender of the reply
+    /// channel.
     pub(crate) async fn ask<T>(
         &self,
         job: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Job<E>,
@@ -232,18 +241,20 @@ impl<E: Send + 'static> MachineHandle<E> {
         answered.await.unwrap_or(Err(StoreError::Stopped))
     }
 
-    /// Hashes the whole state at the index that is applied when the job's turn comes. Reads the whole store, on another
-    /// thread.
+    /// Hashes the whole state as of the moment when the machine thread reaches the request. The store is scanned on
+    /// another thread.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses; [`StoreError::Stopped`] if the machine has ended.
+    /// If the stored data is corrupt or an I/O operation fails; [`StoreError::Stopped`] if the machine thread has
+    /// exited.
     pub async fn state_hash(&self) -> Result<StateHash, StoreError> {
         self.save_ahead().await?;
         self.ask(Job::Hash).await
     }
 
-    /// Has the state hashed as of the next entry that requests it, on a throttled thread while apply goes on. Replaces an
-    /// earlier call whose hash has not begun. The channels close if the machine ends.
+    /// Subscribes to the hash of the state as of the next log entry with a `HashState` command. The hash is computed on
+    /// a throttled thread while apply continues. Replaces an earlier subscription whose hash has not started. The
+    /// channels close if the machine thread exits.
     #[must_use]
     pub fn next_requested_hash(&self) -> RequestedHash {
         let (waiter, requested) = requested_hash::channel();
@@ -251,17 +262,18 @@ impl<E: Send + 'static> MachineHandle<E> {
         requested
     }
 
-    /// Hands the state over to the store as it is when the job's turn comes, for a flush or a snapshot.
+    /// Writes the in-memory state's unsaved changes to the store, so that a following flush or snapshot includes all
+    /// entries applied so far.
     ///
     /// # Errors
-    /// If the store has failed; [`StoreError::Stopped`] if the machine has ended.
+    /// If the store has failed; [`StoreError::Stopped`] if the machine thread has exited.
     pub async fn save(&self) -> Result<(), StoreError> {
         self.save_ahead().await?;
         self.ask(Job::Save).await
     }
 
-    /// Has most of the state handed over in parts, between which the machine does its other work. In a flood more may
-    /// change meanwhile than is in a part, so there is an end to it.
+    /// Writes most of the unsaved changes to the store in small steps, between which the machine thread handles other
+    /// jobs. The number of steps is capped, because under heavy load new changes may arrive faster than they are saved.
     async fn save_ahead(&self) -> Result<(), StoreError> {
         for _ in 0..PARTS_MAX {
             if !self.ask(Job::SaveAhead).await? {
@@ -271,11 +283,11 @@ impl<E: Send + 'static> MachineHandle<E> {
         Ok(())
     }
 
-    /// Stops the machine after everything in its queue, and flushes the store. Later jobs are refused. Has no effect if
-    /// the machine has ended already.
+    /// Stops the machine thread after the jobs that are already queued, and flushes the store. Later jobs are refused.
+    /// Has no effect if the thread has already exited.
     ///
     /// # Errors
-    /// If the flush fails. Nothing is lost then: the next start replays more of the log.
+    /// If the flush fails. No data is lost, because the next start replays more of the log.
     pub async fn stop(&self) -> Result<(), StoreError> {
         let (answer, answered) = oneshot::channel();
         if self.jobs.send(Job::Stop(answer)).is_err() {
@@ -285,7 +297,8 @@ impl<E: Send + 'static> MachineHandle<E> {
     }
 }
 
-/// The state machine as openraft drives it: see `machine/raft.rs`. `E` is the type of its observer's events.
+/// The state machine that is passed to openraft; `machine/raft.rs` implements openraft's trait. `E` is the observer's
+/// event type.
 pub struct Machine<E> {
     pub(crate) jobs: mpsc::UnboundedSender<Job<E>>,
     pub(crate) store: StateStore,
@@ -301,8 +314,8 @@ impl<E> fmt::Debug for Machine<E> {
 }
 
 impl<E: Send + 'static> Machine<E> {
-    /// Loads the state from its store. The returned loop must be driven: by [`MachineLoop::spawn`], or in a simulation
-    /// by [`MachineLoop::run`].
+    /// Loads the state from `store`. The returned loop must be driven by [`MachineLoop::spawn`], or in a simulation by
+    /// [`MachineLoop::run`].
     ///
     /// # Errors
     /// If the stored data is damaged.
@@ -323,7 +336,7 @@ impl<E: Send + 'static> Machine<E> {
         ))
     }
 
-    /// A handle to the machine thread.
+    /// Returns a handle for sending jobs to the machine thread.
     #[must_use]
     pub fn handle(&self) -> MachineHandle<E> {
         MachineHandle {

@@ -1,7 +1,7 @@
 //! Implements openraft's log on top of [`Log`].
 //!
-//! A log record is a head of 18 bytes (version, kind, term, node id) and the payload; the entry's index is the
-//! record's. Payload bytes are copied only once, from the network's buffer into the write buffer.
+//! Each Raft entry is stored as one record with the same index: an 18-byte head (version, kind, term, node id) followed
+//! by the payload. Payload bytes are copied only once, from the network's buffer into the write buffer.
 
 use crate::error::LogError;
 use crate::log::{self, Head, Log, PurgePoint, Record};
@@ -22,26 +22,27 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use tokio::sync::oneshot;
 
-/// The version byte of records.
+/// The format version in the first byte of every record.
 const RECORD_VERSION: u8 = 1;
 const HEAD_BYTES: usize = 18;
 const KIND_BLANK: u8 = 0;
 const KIND_NORMAL: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
-/// Bytes of entries after which an append to a follower, or one chunk of a stream, ends. Its last entry may be of any
-/// size. On a narrow link, nothing of an append is committed until all of it has arrived.
+/// The size in bytes at which an append request to a follower, or one chunk of a stream of entries, is cut off. The
+/// last entry may exceed the limit by any amount. The limit matters on a slow link, because no entry of a request is
+/// committed until the whole request has arrived.
 pub const APPEND_BYTES: usize = 512 << 10;
 
-/// A membership as stored in a record. The format is our own, so that a new openraft can't change the meaning of old
-/// logs.
+/// A Raft membership as stored in a log record. Ordo defines this format itself, so that an openraft upgrade can't
+/// change the meaning of old logs.
 #[derive(Serialize, Deserialize)]
 struct MembershipRecord {
     configs: Vec<BTreeSet<u64>>,
     nodes: BTreeMap<u64, Member>,
 }
 
-/// The write side of the log for openraft. There is one for each log; [`RaftLogStorage::get_log_reader`] returns
-/// readers.
+/// The write side of the log for openraft. Each log has one `RaftLog`, and [`RaftLogStorage::get_log_reader`] creates
+/// the readers.
 #[derive(Debug)]
 pub struct RaftLog {
     reader: LogEntries,
@@ -56,7 +57,7 @@ pub struct LogEntries {
 }
 
 impl RaftLog {
-    /// Takes over an open log, whose writer must be driven.
+    /// Wraps an open log for openraft. The caller must drive the log's writer.
     ///
     /// # Errors
     /// If the last record can't be read.
@@ -71,13 +72,14 @@ impl RaftLog {
         })
     }
 
-    /// Drops entries that other nodes have replaced, if the state or its newest snapshot shows that there are any. Must
-    /// be called before consensus starts, which would take such a log for damaged, or such entries for committed.
+    /// Truncates entries at the end of the log that conflict with the applied state or the newest snapshot. Must be
+    /// called before consensus starts, which would otherwise treat the log as corrupt or the conflicting entries as
+    /// committed.
     ///
-    /// A follower applies entries that its leader says are committed, even if its own disk does not have them yet. If
-    /// it stops then, its log may still end in entries that another leader wrote at those indexes: an earlier leader,
-    /// or a later one whose entries came to nothing (figure 8 of the Raft paper). None of these was ever committed:
-    /// along committed entries, terms never decrease.
+    /// A follower applies entries that the leader reports as committed, even before its own disk has them. If the
+    /// follower crashes then, its log may still end in entries that another leader wrote at those indexes: an earlier
+    /// leader, or a later leader whose entries were overwritten (figure 8 of the Raft paper). Those entries were never
+    /// committed, because terms never decrease along the committed log.
     ///
     /// # Errors
     /// If a record can't be read.
@@ -106,23 +108,23 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Reads old entries from the files on the calling task instead of a blocking thread. Simulations use this, since
-    /// their disk answers at once and threads would not be deterministic.
+    /// Makes disk reads run on the calling task instead of a blocking thread. Simulations use this, because their disk
+    /// never blocks and threads are not deterministic.
     pub fn with_reads_on_task(mut self) -> Self {
         self.reader.reads_off_thread = false;
         self
     }
 
-    /// The log below.
+    /// Returns the underlying log.
     pub fn log(&self) -> &Log {
         &self.reader.log
     }
 }
 
-/// The id of the last entry, even if it was purged.
+/// Returns the id of the log's last entry, or of the last purged entry if the log is empty.
 ///
 /// # Errors
-/// If its record can't be read.
+/// If the last record can't be read.
 pub fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
     let bounds = log.bounds();
     match bounds.last() {
@@ -131,7 +133,7 @@ pub fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
     }
 }
 
-/// The id of the entry at `index`, if there is one.
+/// Returns the id of the entry at `index`, or `None` if the log does not contain that index.
 pub(crate) fn log_id_at(log: &Log, index: u64) -> Result<Option<LogId>, LogError> {
     let records = log.read(index, index + 1, usize::MAX)?;
     let record = records.into_iter().next();
@@ -169,10 +171,11 @@ fn encode(entry: Entry) -> Result<Record, LogError> {
     })
 }
 
-/// Decodes the payload of the log record at `index`, which is also the form in which entries are archived.
+/// Decodes the payload of the log record at `index` into a Raft entry. The backup archive stores entries in the same
+/// encoding.
 ///
 /// # Errors
-/// [`LogError::Unreadable`] if it is too short, or of an unknown version or kind.
+/// [`LogError::Unreadable`] if the payload is too short, or has an unknown version or kind.
 pub fn decode_record(index: u64, payload: Bytes) -> Result<Entry, LogError> {
     decode(Record {
         index,
@@ -264,7 +267,7 @@ fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl LogEntries {
-    /// The log below.
+    /// Returns the underlying log.
     pub fn log(&self) -> &Log {
         &self.log
     }
@@ -297,8 +300,8 @@ impl RaftLogReader<TypeConfig> for LogEntries {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         let mut entries = self.read(start, end, APPEND_BYTES).await?;
-        // The log may have been cut since openraft chose where to begin. Without entries it sends a heartbeat; a gap
-        // before them would end the follower.
+        // The log may have been purged beyond `start` since openraft chose that index. Return no entries then, which
+        // makes openraft send a heartbeat. Entries after a gap would crash the follower.
         if entries.first().map(|first| first.log_id.index) != Some(start) {
             entries.clear();
         }
@@ -314,7 +317,7 @@ impl RaftLogReader<TypeConfig> for LogEntries {
     {
         let (start, end) = half_open(&range);
         let reader = self.clone();
-        // One chunk at a time: a node that starts may have to apply the whole log.
+        // Read in chunks to bound memory use, because a starting node may have to apply the whole log.
         let chunks = stream::unfold(Some(start), move |next| {
             let reader = reader.clone();
             async move {
@@ -368,7 +371,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             node_id: vote.leader_id.node_id,
             committed: vote.committed,
         };
-        // The caller may have given up; the vote is saved all the same.
+        // The send fails if this future was canceled. The vote is saved regardless.
         self.log()
             .save_vote(vote, Box::new(move |result| drop(notify.send(result))));
         notified

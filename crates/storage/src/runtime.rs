@@ -1,8 +1,9 @@
 //! The async runtime under openraft: tokio, with randomness that a simulation can seed.
 //!
-//! openraft draws its election jitter from the runtime. `DeterministicRng` from openraft-rt seeds it, but panics in
-//! every task that was not started inside a seeded scope, and a gRPC server's tasks are not. This runtime is seeded
-//! inside [`OrdoRuntime::seeded`] and plain tokio elsewhere, so that production and simulations share one `TypeConfig`.
+//! openraft draws its election jitter from the runtime. `DeterministicRng` from openraft-rt makes that jitter
+//! reproducible, but panics in any task that was started outside a seeded scope, such as a gRPC server's tasks. This
+//! runtime is seeded inside [`OrdoRuntime::seeded`] and plain tokio elsewhere, so that production and simulations share
+//! one `TypeConfig`.
 
 use futures_util::FutureExt;
 use openraft::AsyncRuntime;
@@ -21,7 +22,7 @@ tokio::task_local! {
     static SEED: Cell<u64>;
 }
 
-/// The tokio runtime, with seeded randomness where requested.
+/// The tokio runtime for openraft, whose random numbers are deterministic inside [`OrdoRuntime::seeded`].
 #[derive(Debug)]
 pub struct OrdoRuntime(TokioRuntime);
 
@@ -32,7 +33,7 @@ impl OrdoRuntime {
     }
 }
 
-/// The scope's next seed; `None` outside of a scope.
+/// Returns the current task's seed and advances it, or returns `None` outside of [`OrdoRuntime::seeded`].
 fn next_seed() -> Option<u64> {
     SEED.try_with(|seed| {
         let current = seed.get();
@@ -42,7 +43,7 @@ fn next_seed() -> Option<u64> {
     .ok()
 }
 
-/// SplitMix64, as in openraft-rt. It is a bijection, so two seeds never become one.
+/// Mixes a seed with SplitMix64, as openraft-rt does. The function is a bijection, so distinct seeds never collide.
 const fn mix(seed: u64, gamma: u64) -> u64 {
     let z = seed.wrapping_add(gamma);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -105,7 +106,8 @@ impl AsyncRuntime for OrdoRuntime {
 
     fn thread_rng() -> Self::ThreadLocalRng {
         let seed = next_seed().unwrap_or_else(|| Uuid::new_v4().as_u64_pair().0);
-        // The wrapper's generator exists only inside its scope, where there is nothing to wait for.
+        // `DeterministicRng` hands out a generator only inside its async scope. The future never suspends, so one poll
+        // is enough.
         let drawn = Seeded::scope(seed, async { Seeded::thread_rng() }).now_or_never();
         drawn.expect("a future without an await point is ready at once")
     }

@@ -1,5 +1,5 @@
-//! Reads a running node's log, snapshot and list of table files in small steps, to find damage before a restart or
-//! another node needs them.
+//! Verifies a running node's log, snapshot and list of table files in small steps, to find corruption before a restart
+//! or another node needs the files.
 
 use crate::disk::FileDisk;
 use crate::error::StoreError;
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 const STEP_BYTES: u64 = 1 << 20;
 
-/// One pass over the files. It keeps none of them open between two steps.
+/// One verification pass over a node's storage files. No file stays open between two steps.
 pub struct Scrub {
     log: Log,
     log_files: FileDisk,
@@ -22,11 +22,12 @@ pub struct Scrub {
     part: Part,
 }
 
+/// The kind of files that a scrub is currently verifying.
 enum Part {
     Tables,
     Log(LogCursor),
-    /// The file that was read last. They are read in the order of their names, so that a pass continues in a newer
-    /// snapshot.
+    /// Verifying the newest snapshot, with the position in the file that was read last. Files are read in name order,
+    /// so that the pass can continue if a newer snapshot replaces the current one.
     Snapshot(Option<FileCursor>),
 }
 
@@ -37,7 +38,7 @@ struct FileCursor {
 }
 
 impl Scrub {
-    /// Begins a pass. The files of `log` are in `log_directory`.
+    /// Starts a verification pass. `log_directory` is the directory that contains the files of `log`.
     #[must_use]
     pub fn new(log: Log, log_directory: PathBuf, store: StateStore) -> Self {
         Self {
@@ -48,10 +49,12 @@ impl Scrub {
         }
     }
 
-    /// Verifies about a mebibyte, and returns the number of bytes; `None` at the end. It blocks.
+    /// Verifies about 1 MiB with blocking I/O. Returns the number of bytes verified, or `None` once the pass is
+    /// complete.
     ///
     /// # Errors
-    /// What is wrong. The files change meanwhile, so it is damage only if the repeated step says the same.
+    /// If a file can't be read or fails verification. The node changes the files concurrently, so an error means
+    /// corruption only if repeating the step fails in the same way.
     pub fn step(&mut self) -> io::Result<Option<u64>> {
         match &mut self.part {
             Part::Tables => {

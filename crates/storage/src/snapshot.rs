@@ -1,4 +1,4 @@
-//! Snapshots: RocksDB checkpoints in directories of their own, each with a manifest.
+//! Stores snapshots. Each snapshot is a directory with a RocksDB checkpoint and a manifest.
 //!
 //! ```text
 //! snapshots/00000000000000001234-7     through log index 1234, of term 7
@@ -8,16 +8,19 @@
 //! snapshots/copying                    being copied from elsewhere
 //! snapshots/pinned-3                   being read for a backup
 //! ```
-//! Installing a snapshot takes these steps: verify every file; rename the received directory to its place here; put
-//! hard links to its table files into a new directory under `state`; load the state from there; and rename that
-//! directory, which makes it the store in use (see `store/directory.rs`). A crash before the first rename leaves the
-//! old state, and files that the next transfer need not send again. A crash between the two leaves the old state and a
-//! snapshot that is ahead of it, which openraft has installed again at the next start. After the second rename the new
-//! state is in place.
+//! Installing a snapshot takes these steps:
+//! 1. Verify every file, and rename the received directory to the snapshot's final name.
+//! 2. Hard-link the table files into a new directory under `state`, and load the state from there.
+//! 3. Rename that directory, which makes it the current store (see `store/directory.rs`).
 //!
-//! Only the newest snapshot is kept: each one keeps table files on the disk that the store has replaced since.
+//! A crash before the first rename leaves the old state, and files that the next transfer need not send again. A crash
+//! between the two renames leaves the old state and a newer snapshot, which openraft installs again at the next start.
+//! After the second rename, the new state is in place.
 //!
-//! An interrupted transfer stays until a later one uses or drops its files, or until the node takes a snapshot itself.
+//! Only the newest snapshot is kept, because every snapshot retains table files that the store has since replaced.
+//!
+//! The files of an interrupted transfer stay until a later transfer reuses or deletes them, or until the node takes a
+//! snapshot itself.
 
 pub(crate) mod manifest;
 mod memory;
@@ -48,34 +51,37 @@ const BUILDING: &str = "building";
 const RECEIVING: &str = "receiving";
 const COPYING: &str = "copying";
 
-/// The `snapshots` directory.
+/// Manages the snapshots in a node's `snapshots` directory.
 pub(crate) struct SnapshotStore {
     directory: PathBuf,
     disk_free_bytes_min: u64,
     state_memory_bytes_max: u64,
-    /// The last snapshot that was refused for the memory that it needs, with these bytes. Its sender offers it again
-    /// every second.
+    /// The last incoming snapshot that was refused because its state would not fit into memory, with the estimated
+    /// bytes. Cached because the sender offers the same snapshot again every second.
     too_large: Mutex<Option<(SnapshotMeta, u64)>>,
     backend: Arc<Backend>,
     newest: Mutex<Option<Kept>>,
-    /// Held while a snapshot is built: there is only one at a time.
+    /// Held while a snapshot is built, so that only one build runs at a time.
     building: Mutex<()>,
-    /// Held while a snapshot is received, from its first byte until it is installed: there is only one at a time.
+    /// Held from the first byte of an incoming snapshot until the snapshot is installed, so that only one transfer runs
+    /// at a time.
     receiving: Arc<AsyncMutex<()>>,
     progress: Progress,
-    /// Cloned by everyone who sends a snapshot.
+    /// Counts the outgoing snapshot transfers: each transfer holds a clone of this `Arc`.
     sending: Arc<()>,
-    /// The log has to be cut, whoever is being sent a snapshot.
+    /// True if the log is so long that it must be purged, so that new snapshots no longer wait for outgoing transfers.
     log_is_long: AtomicBool,
     pins: Arc<Pins>,
 }
 
-/// Shows that a snapshot is being sent; see [`StateStore::sending`](crate::StateStore::sending).
+/// A guard that defers new snapshots while a snapshot is being sent; see
+/// [`StateStore::begin_sending_snapshot`](crate::StateStore::begin_sending_snapshot).
 #[derive(Debug)]
 pub struct Sending {
     _one_more: Arc<()>,
 }
 
+/// A complete snapshot in the `snapshots` directory.
 #[derive(Clone)]
 pub(crate) struct Kept {
     pub(crate) manifest: Manifest,
@@ -83,7 +89,7 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
-    /// Reads the manifest of the newest snapshot in `directory`.
+    /// Finds the newest complete snapshot in `directory`, and reads that snapshot's manifest.
     pub(crate) fn newest_in(directory: &Path) -> Result<Option<Self>, StoreError> {
         let Some(name) = finished_in(directory)?.pop() else {
             return Ok(None);
@@ -104,7 +110,7 @@ impl Kept {
 }
 
 impl SnapshotStore {
-    /// Opens the directory, and removes what a crash left unfinished.
+    /// Opens or creates the `snapshots` directory, and removes the leftovers of a crash.
     pub(crate) fn open(
         directory: &Path,
         options: &StoreOptions,
@@ -135,7 +141,8 @@ impl SnapshotStore {
     }
 
     pub(crate) fn is_receiving(&self) -> bool {
-        // Each guard holds a reference. Trying the lock could make a transfer fail to begin.
+        // A transfer's lock guard holds a clone of the `Arc`. Testing with `try_lock` instead could make a concurrent
+        // transfer fail to start.
         Arc::strong_count(&self.receiving) > 1
     }
 
@@ -149,26 +156,29 @@ impl SnapshotStore {
         self.log_is_long.store(is_long, Ordering::Relaxed);
     }
 
-    /// True while the next snapshot has to wait for one that is being sent.
+    /// Returns true if taking a new snapshot must be deferred because a snapshot is being sent and the log is not yet
+    /// too long.
     pub(crate) fn next_waits(&self) -> bool {
         Arc::strong_count(&self.sending) > 1 && !self.log_is_long.load(Ordering::Relaxed)
     }
 
-    /// The newest snapshot.
+    /// Returns the newest snapshot, if there is any.
     pub(crate) fn newest(&self) -> Option<Snapshot> {
         lock(&self.newest).as_ref().map(Kept::snapshot)
     }
 
-    /// The last log index that the newest snapshot covers; 0 if there is none.
+    /// Returns the last log index that the newest snapshot covers, or 0 if there is no snapshot.
     pub(crate) fn newest_index(&self) -> u64 {
         lock(&self.newest)
             .as_ref()
             .map_or(0, |kept| kept.manifest.index())
     }
 
-    /// Builds a snapshot. `checkpoint` copies the store into a directory, and returns an index that the copy must
-    /// cover. Returns the newest snapshot, which is another one if that covers more, and the index that the copy
-    /// covers.
+    /// Builds a snapshot. `checkpoint` must copy the store into the given directory, and return a log index that the
+    /// copy covers at least.
+    ///
+    /// Returns the node's newest snapshot, which is an existing snapshot if that covers more of the log, and the index
+    /// that the copy actually covers.
     pub(crate) fn build(
         &self,
         checkpoint: impl FnOnce(&Path) -> Result<u64, StoreError>,
@@ -178,7 +188,8 @@ impl SnapshotStore {
         remove_directory(&path)?;
         let applied_before = checkpoint(&path)?;
         let names = list(&path)?;
-        // Only the checkpoint itself shows what it covers: entries were applied while it was made.
+        // Read the applied index from the checkpoint itself, because more entries may have been applied while the
+        // checkpoint was being made.
         let engine = self.backend.open_to_read(&path)?;
         let applied = meta::read(&*engine, &path.display().to_string())?;
         drop(engine);
@@ -200,7 +211,7 @@ impl SnapshotStore {
         Ok((kept.snapshot(), applied.index()))
     }
 
-    /// Removes what an interrupted transfer left, unless another one is using it.
+    /// Deletes the files of an interrupted snapshot transfer, unless a new transfer is using them.
     pub(crate) fn discard_received(&self) -> Result<(), StoreError> {
         match self.receiving.try_lock() {
             Ok(_free) => remove_directory(&self.directory.join(RECEIVING)),
@@ -208,8 +219,9 @@ impl SnapshotStore {
         }
     }
 
-    /// Verifies a snapshot that came from elsewhere, and keeps it. Returns its new path and the names of its files.
-    /// Files that the manifest lists exactly as `verified` does are not read.
+    /// Verifies a snapshot from a peer or a backup, and makes it this node's newest snapshot. Returns the snapshot's
+    /// new path and file names. Files that are listed in `verified` with the same length and checksum are not read
+    /// again.
     pub(crate) fn adopt(
         &self,
         meta: &SnapshotMeta,
@@ -224,7 +236,7 @@ impl SnapshotStore {
         let mut unverified = manifest.clone();
         unverified.files.retain(|file| !verified.contains(file));
         unverified.verify(from, &self.progress)?;
-        // Already in its place: it is being installed again after a crash.
+        // The snapshot is already this node's newest if it is being installed again after a crash.
         if let Some(kept) = lock(&self.newest).as_ref().filter(|kept| kept.path == from) {
             return Ok((kept.path.clone(), kept.manifest.names()));
         }
@@ -244,8 +256,8 @@ impl SnapshotStore {
         }
     }
 
-    /// The directory for an incoming snapshot, with whatever an earlier transfer left there, and the guard that
-    /// reserves it. `None` while another transfer holds the guard.
+    /// Returns the directory for an incoming snapshot, which may contain files from an earlier transfer, and the guard
+    /// that reserves the directory. Returns `None` while another transfer holds the guard.
     pub(crate) fn receiving(&self) -> Result<Option<(PathBuf, OwnedMutexGuard<()>)>, StoreError> {
         let Ok(alone) = Arc::clone(&self.receiving).try_lock_owned() else {
             return Ok(None);
@@ -255,7 +267,7 @@ impl SnapshotStore {
         Ok(Some((path, alone)))
     }
 
-    /// Refuses the rest of an incoming snapshot, `bytes` long, if the disk has no space for it.
+    /// Checks that the disk can take `bytes` more of an incoming snapshot and still keep the minimum free space.
     pub(crate) fn check_capacity(&self, bytes: u64) -> Result<(), StoreError> {
         let free = disk_free_bytes(&self.directory);
         let free = free.map_err(StoreError::io("measure", &self.directory))?;
@@ -270,9 +282,9 @@ impl SnapshotStore {
         }
     }
 
-    /// Refuses a complete snapshot in `directory` whose state would not fit into memory. Once consensus has taken a
-    /// snapshot it installs it at every start, so this is the last moment at which the node can keep the state that it
-    /// has.
+    /// Checks that the state of the fully received snapshot in `directory` would fit into memory. This is the last
+    /// chance to refuse the snapshot: once consensus has accepted a snapshot, the node tries to install it at every
+    /// start.
     pub(crate) fn check_memory(
         &self,
         meta: &SnapshotMeta,
@@ -288,7 +300,7 @@ impl SnapshotStore {
         self.check_not_refused(meta)
     }
 
-    /// Refuses a snapshot that [`Self::check_memory`] has refused before.
+    /// Fails if [`Self::check_memory`] has already refused the snapshot that `meta` identifies.
     pub(crate) fn check_not_refused(&self, meta: &SnapshotMeta) -> Result<(), StoreError> {
         match &*lock(&self.too_large) {
             Some((refused, bytes)) if refused == meta => Err(StoreError::Transfer(format!(
@@ -300,17 +312,18 @@ impl SnapshotStore {
         }
     }
 
-    /// Progress of incoming snapshots.
+    /// Returns the progress counter for incoming snapshots.
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// The newest snapshot, with its files.
+    /// Returns the manifest and path of the newest snapshot, if there is any.
     pub(crate) fn newest_kept(&self) -> Option<Kept> {
         lock(&self.newest).clone()
     }
 
-    /// Copies a snapshot that is not this node's own into this directory.
+    /// Links or copies the snapshot in the external directory `from` into `snapshots/copying`, and returns the new
+    /// path.
     fn copy(&self, from: &Path, manifest: &Manifest) -> Result<PathBuf, StoreError> {
         let path = self.directory.join(COPYING);
         remove_directory(&path)?;
@@ -323,8 +336,11 @@ impl SnapshotStore {
         Ok(path)
     }
 
-    /// Renames a finished directory to its place and drops the older snapshot, unless that covers more, or as much in
-    /// the same table files.
+    /// Renames the complete snapshot at `path` to its final name and deletes the older snapshot. Returns the newest
+    /// snapshot.
+    ///
+    /// The snapshot at `path` is deleted instead if the existing snapshot covers more of the log, or covers the same
+    /// entries with the same table files.
     fn keep(&self, path: PathBuf, manifest: Manifest) -> Result<Kept, StoreError> {
         let mut newest = lock(&self.newest);
         let name = match newest.as_ref() {
@@ -349,21 +365,22 @@ impl SnapshotStore {
     }
 }
 
-/// Removes what a crash has left unfinished in the directory of snapshots, and the snapshots before the newest.
+/// Removes the temporary directories that a crash left in the `snapshots` directory, and all snapshots except the
+/// newest.
 pub(crate) fn remove_leftovers(directory: &Path) -> Result<(), StoreError> {
     for name in list(directory)? {
-        // The received part of a snapshot is worth keeping: it may have taken hours on a slow line.
-        // RocksDB puts a checkpoint together beside its place, under a longer name.
+        // `receiving` is kept, because a partial transfer may have taken hours on a slow link. `building` is matched as
+        // a prefix, because RocksDB assembles a checkpoint in a sibling directory with a longer name.
         if name.starts_with(BUILDING) || name.starts_with(PINNED) || name == COPYING {
             remove_directory(&directory.join(name))?;
         }
     }
-    // If the newest snapshot is damaged, the older ones stay.
+    // Fail here if the newest snapshot's manifest is corrupt, so that the older snapshots are not deleted.
     Kept::newest_in(directory)?;
     remove_older(directory)
 }
 
-/// Removes finished snapshots but for the newest.
+/// Removes all complete snapshots except the newest.
 fn remove_older(directory: &Path) -> Result<(), StoreError> {
     let mut names = finished_in(directory)?;
     names.pop();
@@ -373,14 +390,14 @@ fn remove_older(directory: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The directories of finished snapshots, oldest first.
+/// Returns the directory names of the complete snapshots in `directory`, oldest first.
 fn finished_in(directory: &Path) -> Result<Vec<String>, StoreError> {
     let mut names = list(directory)?;
     names.retain(|name| name.starts_with(|first: char| first.is_ascii_digit()));
     Ok(names)
 }
 
-/// Directory name of a snapshot. Names sort by index.
+/// Returns the directory name for a snapshot. The names sort by log index.
 fn name_of(manifest: &Manifest) -> String {
     let term = manifest
         .meta
@@ -389,7 +406,8 @@ fn name_of(manifest: &Manifest) -> String {
     format!("{:020}-{term}", manifest.index())
 }
 
-/// Directory name of a snapshot that replaces `kept` at the same index. It sorts after that one's.
+/// Returns the directory name for a snapshot that replaces `kept` at the same log index. A numeric suffix makes the new
+/// name sort after the old name.
 fn name_after(kept: &Kept) -> String {
     let number = kept.path.extension().and_then(|number| number.to_str());
     let number: u64 = number.and_then(|number| number.parse().ok()).unwrap_or(0);

@@ -1,7 +1,7 @@
-//! Reads the log and the state of a stopped node, for a survey or a recovery.
+//! Reads the log and the state of a stopped node, for `ordo cluster survey` and for a recovery.
 //!
-//! Opening them as a starting node does would write to them: it cuts the log's torn tail and removes leftovers. These
-//! files may be the cluster's last copy, so they are only read here, and a recovery works on a copy of the state.
+//! A normal start would modify the files, by discarding the log's torn tail and removing leftovers. These files may be
+//! the cluster's last copy, so this module only reads them, and a recovery works on a copy of the state.
 
 use crate::disk::{Disk, FileDisk};
 use crate::error::{LogError, StoreError};
@@ -17,23 +17,25 @@ use ordo_core::{Incarnation, Key, Row};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The storage of a stopped node. The caller must keep the node from starting while this exists.
+/// Read-only access to the storage of a stopped node. The caller must keep the node from starting while this value
+/// exists.
 pub struct StoppedStorage {
     log: Log,
-    /// The position of the state, or of the newest snapshot if its installation was interrupted.
+    /// The last applied entry and membership of the stored state, or of the newest snapshot if a crash interrupted that
+    /// snapshot's installation.
     applied: Applied,
     last: Option<LogId>,
     incarnation: Incarnation,
-    /// The directory of the table files; `None` for an external engine.
+    /// The directory of the state's table files, or `None` if the state is in an engine other than RocksDB.
     state: Option<PathBuf>,
     snapshot: Option<Kept>,
 }
 
 impl StoppedStorage {
-    /// Reads and checks the whole log in `data_dir`, and opens the state without loading it.
+    /// Reads and verifies the whole log in `data_dir`, and opens the state without loading it into memory.
     ///
     /// # Errors
-    /// Damage, or a file that cannot be read.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn open(data_dir: &Path) -> io::Result<Self> {
         let disk = FileDisk::to_read(data_dir.join("log"));
         let (engine, state) = StateDirectory::open_current_to_read(&data_dir.join("state"))?;
@@ -44,7 +46,8 @@ impl StoppedStorage {
         })
     }
 
-    /// The same for a log on another disk and a state in another engine. Only the snapshots are in `data_dir`.
+    /// Like [`StoppedStorage::open`], but reads the log from `disk` and the state from `factory`'s engine. Only the
+    /// snapshots are in `data_dir`.
     ///
     /// # Errors
     /// See [`StoppedStorage::open`].
@@ -88,19 +91,19 @@ impl StoppedStorage {
         })
     }
 
-    /// The last entry that the node has, in its log or in its state.
+    /// Returns the id of the last entry that the node has, whether in the log or applied to the state.
     #[must_use]
     pub const fn last_log_id(&self) -> Option<LogId> {
         self.last
     }
 
-    /// The last entry that is applied to the state on the disk.
+    /// Returns the id of the last entry that the state on the disk includes.
     #[must_use]
     pub const fn applied(&self) -> Option<LogId> {
         self.applied.last_log_id
     }
 
-    /// The last index that the node knew to be committed. Later ones may be committed too.
+    /// Returns the last log index that the node knew to be committed. Later entries may be committed too.
     #[must_use]
     pub fn committed_index(&self) -> u64 {
         let last = self.last.map_or(0, |last| last.index);
@@ -108,20 +111,20 @@ impl StoppedStorage {
         known.clamp(self.applied.index(), last)
     }
 
-    /// The term of the node's vote; 0 if it never voted.
+    /// Returns the term of the node's last vote, or 0 if the node never voted.
     #[must_use]
     pub fn voted_term(&self) -> u64 {
         self.log.vote().map_or(0, |vote| vote.term)
     }
 
-    /// The cluster's incarnation.
+    /// Returns the cluster's incarnation according to the stored state.
     #[must_use]
     pub const fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// The entries that follow [`Self::applied`], through [`Self::last_log_id`], a few MiB at a time. Ends after an
-    /// error.
+    /// Iterates over the log entries after [`Self::applied`] and up to [`Self::last_log_id`], in chunks of about 512
+    /// KiB. The iterator ends after an error.
     pub fn unapplied(&self) -> impl Iterator<Item = Result<Vec<Entry>, LogError>> + Send + '_ {
         let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
         let mut next = after(self.applied.last_log_id);
@@ -136,7 +139,7 @@ impl StoppedStorage {
         })
     }
 
-    /// The membership in effect on the node: the last one in its log, whether or not it is committed.
+    /// Returns the node's effective membership, which is the last membership in the log even if uncommitted.
     ///
     /// # Errors
     /// If an entry cannot be read.
@@ -156,7 +159,7 @@ impl StoppedStorage {
     /// links, so the copy takes little time and space.
     ///
     /// # Errors
-    /// A disk that refuses.
+    /// If an I/O operation fails.
     pub fn copy_state(&self, data_dir: &Path) -> Result<(), StoreError> {
         let snapshot = self.snapshot.as_ref().map(|kept| &kept.path);
         for (kind, from) in [("state", self.state.as_ref()), ("snapshots", snapshot)] {
@@ -174,8 +177,9 @@ impl StoppedStorage {
     }
 }
 
-/// The last entry of the log, or `applied` if the log ends before it or was replaced there: see
-/// [`RaftLog::drop_replaced`](crate::RaftLog::drop_replaced).
+/// Returns the id of the log's last entry, or `applied` if the log does not extend beyond `applied` or has a
+/// conflicting entry at that index. See [`RaftLog::drop_replaced`](crate::RaftLog::drop_replaced) for how such a
+/// conflict arises.
 fn last_valid(log: &Log, applied: Option<LogId>) -> Result<Option<LogId>, LogError> {
     let last = last_of(log)?;
     let Some(applied) = applied else {
@@ -186,7 +190,8 @@ fn last_valid(log: &Log, applied: Option<LogId>) -> Result<Option<LogId>, LogErr
     Ok(later.or(Some(applied)))
 }
 
-/// Reads at least one entry from `start` on, and none from `end` on.
+/// Reads a non-empty chunk of the entries `start..end`, beginning with `start`. Fails if the log does not contain
+/// `start`.
 fn read_entries(log: &Log, start: u64, end: u64) -> Result<Vec<Entry>, LogError> {
     let records = log.read(start, end, APPEND_BYTES)?;
     if records.first().map(|first| first.index) != Some(start) {
@@ -195,14 +200,14 @@ fn read_entries(log: &Log, start: u64, end: u64) -> Result<Vec<Entry>, LogError>
             what: "the log does not contain it".to_owned(),
         });
     }
-    // A record that is read from the disk has all its bytes in its body.
+    // A record that was read from the disk has an empty `head`, so `body` is the whole payload.
     let records = records.into_iter();
     records
         .map(|record| decode_record(record.index, record.body))
         .collect()
 }
 
-/// Reads the cluster's incarnation from its row, without loading the state.
+/// Reads the cluster's incarnation from the stored history of restores, without loading the state.
 fn incarnation(engine: &dyn Engine, name: &str) -> Result<Incarnation, StoreError> {
     let mut key = Vec::new();
     keys::encode(&Key::Restores, &mut key);

@@ -1,7 +1,7 @@
-//! The state store: the state on the disk, with a cache of recent bodies.
+//! The state store: the state on the disk, with a cache of recent message bodies (payloads and headers).
 //!
-//! This file opens the store and handles its failures. `bodies`, `queries` and `dead_letters` read from it, `write`
-//! writes to it, and `snapshots` copies and replaces it.
+//! This file opens the store and handles failures. The submodules `bodies`, `queries` and `dead_letters` read rows,
+//! `write` writes them, and `snapshots` copies and replaces the store.
 
 pub(crate) mod backend;
 pub(crate) mod bodies;
@@ -51,19 +51,20 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use tokio::sync::Semaphore;
 use write_buffer::WriteBuffer;
 
-/// Most streams for which bodies are read ahead at the same time. The log uses the same disk.
+/// The maximum number of streams that prefetch message bodies at the same time. Kept low because the Raft log shares
+/// the disk.
 const READERS_MAX: usize = 4;
 
 /// Limits of the state store.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// Bytes of recent bodies kept in memory.
+    /// The capacity of the in-memory cache of recent payloads and headers, in bytes.
     pub cache_bytes_max: usize,
-    /// Free disk space that an incoming snapshot has to leave, in bytes.
+    /// The disk space that must remain free after receiving a snapshot, in bytes.
     pub disk_free_bytes_min: u64,
-    /// Free disk space that an automatic compaction has to leave, in bytes.
+    /// The disk space that must remain free during an automatic compaction, in bytes.
     pub compaction_margin_bytes: u64,
-    /// Memory that the state of an incoming snapshot may take, in bytes.
+    /// The maximum memory that an incoming snapshot's state may need, in bytes. Larger snapshots are refused.
     pub state_memory_bytes_max: u64,
 }
 
@@ -78,32 +79,34 @@ impl Default for StoreOptions {
     }
 }
 
-/// Sizes for metrics.
+/// The state store's sizes and write counters, for metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// Bytes in table files on the disk.
+    /// The total size of the table files on the disk.
     pub table_bytes: u64,
-    /// Bytes of changes in memory that are not flushed.
+    /// The size of the changes that are buffered in memory and not yet flushed.
     pub buffered_bytes: u64,
-    /// Bytes written to table files since the store was opened, without what their merging writes again.
+    /// The bytes that flushes have written to table files since the store was opened, excluding compactions.
     pub written_bytes: u64,
-    /// Bytes that their merging, RocksDB's compaction, has written since.
+    /// The bytes that RocksDB's compactions have written since the store was opened.
     pub compaction_bytes: u64,
-    /// Bytes of recent bodies in memory.
+    /// The size of the payloads and headers in the in-memory cache.
     pub cache_bytes: u64,
-    /// The last applied index that survives a crash; 0 before the first.
+    /// The last applied log index that is durable in the store, or 0 if there is none.
     pub flushed_index: u64,
 }
 
-/// Callback for the first failure.
+/// A callback that receives the store's first failure.
 type OnFailure = Box<dyn FnOnce(&StoreError) + Send>;
 
-/// The state on the disk, and the bodies of recent messages in memory. This is a handle: clones share one store, and
-/// any thread may read.
+/// A handle to the state on the disk and the cache of recent message bodies. Clones share one store, and any thread may
+/// read.
 ///
-/// What is in memory anyway is written only before a flush. After a crash the store is as at its last flush, between two
-/// apply batches; [`StateStore::applied`] says at which entry, and the log replays from there. The first failure of the
-/// disk is the last one: it is reported to `on_failure`, and every later write is refused.
+/// Rows that mirror the in-memory state are written only before a flush. After a crash, the store is in the state of
+/// the last flush, which is always at a boundary between apply batches. [`StateStore::applied`] then returns the entry
+/// after which the log must be replayed.
+///
+/// The first disk failure is permanent: it is reported to the `on_failure` callback, and every later write is refused.
 #[derive(Clone)]
 pub struct StateStore {
     inner: Arc<Inner>,
@@ -111,11 +114,13 @@ pub struct StateStore {
 
 struct Inner {
     backend: Arc<Backend>,
-    /// Readers hold the lock while they read, so that a replaced store is closed only when nobody uses it.
+    /// The current engine, behind its write buffer. Readers hold the lock during a read, so that a store which a
+    /// snapshot has replaced is not closed while in use.
     engine: RwLock<Arc<WriteBuffer>>,
     cache: Mutex<BodyCache>,
     applied: Mutex<Applied>,
-    /// The last entry of which the store has everything, and will be flushed with.
+    /// The last entry whose changes have all been written to the store, including those to the in-memory state. A flush
+    /// makes the store durable up to this entry.
     saved: Mutex<Applied>,
     flushed_index: AtomicU64,
     changed_index: AtomicU64,
@@ -134,11 +139,12 @@ impl fmt::Debug for StateStore {
 }
 
 impl StateStore {
-    /// Opens the store in `data_dir/state` and the snapshots in `data_dir/snapshots`, and creates them at the first
-    /// start.
+    /// Opens the store in `data_dir/state` and the snapshots in `data_dir/snapshots`, creating both directories at the
+    /// first start.
     ///
     /// # Errors
-    /// Damage, with the name of the file; a disk that refuses; a directory that another process has open.
+    /// If a file is corrupt (the error names the file), an I/O operation fails, or another process has the directory
+    /// open.
     pub fn open(data_dir: &Path, options: StoreOptions) -> Result<Self, StoreError> {
         let directory =
             StateDirectory::open(&data_dir.join("state"), options.compaction_margin_bytes)?;
@@ -146,20 +152,21 @@ impl StateStore {
         Self::open_backend(backend, &data_dir.join("snapshots"), options)
     }
 
-    /// Removes what crashes have left in `data_dir`, as [`Self::open`] does, but writes nothing, and so works on a full
-    /// disk. The caller must have locked the directory.
+    /// Removes the leftovers of crashes from `data_dir`, as [`Self::open`] does, but writes nothing and therefore works
+    /// on a full disk. The caller must have locked the directory.
     ///
     /// # Errors
-    /// Damage, or a directory that cannot be read.
+    /// If the stored data is corrupt or a directory cannot be read.
     pub fn remove_leftovers(data_dir: &Path) -> Result<(), StoreError> {
         StateDirectory::at(&data_dir.join("state"), 0).remove_leftovers()?;
         crate::snapshot::remove_leftovers(&data_dir.join("snapshots"))
     }
 
-    /// Opens a store on the engines of `factory` instead of RocksDB. Its snapshots are still files.
+    /// Opens a store that uses the engines of `factory` instead of RocksDB. Snapshots are still stored as files, in
+    /// `snapshots`.
     ///
     /// # Errors
-    /// If the directory for them can't be used.
+    /// If the snapshot directory can't be used.
     pub fn open_with(
         factory: Arc<dyn EngineFactory>,
         snapshots: &Path,
@@ -174,7 +181,8 @@ impl StateStore {
         options: StoreOptions,
     ) -> Result<Self, StoreError> {
         let backend = Arc::new(backend);
-        // First, because it removes leftovers, and opening the engine needs some disk space.
+        // Open the snapshots first, because that deletes leftover files, and opening the engine needs some free disk
+        // space.
         let snapshots = SnapshotStore::open(snapshots, &options, Arc::clone(&backend))?;
         let engine = backend.open_current()?;
         let applied = meta::read(engine.engine(), &backend.name())?;
@@ -195,8 +203,8 @@ impl StateStore {
         })
     }
 
-    /// Sets the callback for the first failure that the node must not survive: damage, or a disk that refuses. If there
-    /// was one already, the callback runs now.
+    /// Sets the callback for the store's first failure, such as corruption or an I/O error, after which the node must
+    /// stop. If the store has already failed, the callback runs immediately.
     pub fn on_failure(&self, report: impl FnOnce(&StoreError) + Send + 'static) {
         *lock(&self.inner.on_failure) = Some(Box::new(report));
         if let Some(error) = self.inner.failure.get() {
@@ -204,27 +212,29 @@ impl StateStore {
         }
     }
 
-    /// The last applied log id and membership.
+    /// Returns the last applied log id and membership.
     #[must_use]
     pub fn applied(&self) -> Applied {
         lock(&self.inner.applied).clone()
     }
 
-    /// The last applied log id alone.
+    /// Returns the last applied log id, without cloning the membership.
     #[must_use]
     pub fn last_applied(&self) -> Option<LogId> {
         lock(&self.inner.applied).last_log_id
     }
 
-    /// The last applied index that survives a crash; 0 before the first. The log must not be purged beyond it, and
-    /// never is: openraft purges only below a snapshot, and taking a snapshot begins with a flush.
+    /// Returns the last applied index that is durable in the store, or 0 if there is none. The log must not be purged
+    /// beyond this index. That holds because openraft purges only entries that a snapshot covers, and taking a snapshot
+    /// begins with a flush.
     #[must_use]
     pub fn flushed_index(&self) -> u64 {
         self.inner.flushed_index.load(Ordering::Acquire)
     }
 
-    /// An index after which no applied entry has brought or dropped any contents. Elections, changes of membership and
-    /// requests for a hash do not raise it. It is raised before [`Self::applied`].
+    /// Returns a log index after which no applied entry has added or removed any contents, which tells whether an
+    /// erasure is needed. Elections, membership changes and hash requests do not raise the index. The index is updated
+    /// before [`Self::applied`].
     #[must_use]
     pub fn changed_index(&self) -> u64 {
         self.inner.changed_index.load(Ordering::Acquire)
@@ -234,10 +244,12 @@ impl StateStore {
         self.inner.changed_index.store(index, Ordering::Release);
     }
 
-    /// Checks at the start that the log reaches back to the stored state.
+    /// Checks at startup that there is no gap between the stored state and the log, whose last purged entry is
+    /// `purged`.
     ///
     /// # Errors
-    /// If the log is purged beyond it and no snapshot closes the gap: this state does not belong to this log.
+    /// If the log is purged beyond both the state and the newest snapshot, which means that the state does not belong
+    /// to this log.
     pub fn check_purged(&self, purged: Option<LogId>) -> Result<(), StoreError> {
         let applied = self
             .applied()
@@ -252,7 +264,7 @@ impl StateStore {
         }
     }
 
-    /// Sizes, for metrics.
+    /// Returns the store's sizes and write counters, for metrics.
     #[must_use]
     pub fn stats(&self) -> StoreStats {
         let buffer = self.engine();
@@ -271,13 +283,13 @@ impl StateStore {
         }
     }
 
-    /// Runs long work for this store.
+    /// Returns whether this store's long-running work uses threads or tasks.
     #[must_use]
     pub fn driver(&self) -> Driver {
         self.inner.backend.driver()
     }
 
-    /// Loads the state into memory.
+    /// Loads the in-memory state from the store's rows.
     pub(crate) fn load(&self) -> Result<State, StoreError> {
         self.read(|buffer| self.load_from(buffer.engine()))
     }
@@ -290,12 +302,12 @@ impl StateStore {
         state.map_err(|error| self.inner.backend.damage(error.to_string()))
     }
 
-    /// Notes that entries through `index` survive a crash from now on.
+    /// Records that the entries up to `index` are now durable in the store.
     fn flushed_through(&self, index: u64) {
         self.inner.flushed_index.fetch_max(index, Ordering::AcqRel);
     }
 
-    /// The engine currently in use.
+    /// Returns the write buffer in front of the current engine.
     pub(crate) fn engine(&self) -> Arc<WriteBuffer> {
         Arc::clone(
             &self
@@ -306,12 +318,12 @@ impl StateStore {
         )
     }
 
-    /// The store's backend.
+    /// Returns the store's backend.
     pub(crate) fn backend(&self) -> &Backend {
         &self.inner.backend
     }
 
-    /// Runs an operation unless the store has failed, and reports the first failure.
+    /// Runs `run` unless the store has already failed. An error from `run` permanently fails the store.
     pub(crate) fn checked<T>(
         &self,
         run: impl FnOnce() -> Result<T, StoreError>,
@@ -322,7 +334,7 @@ impl StateStore {
         run().inspect_err(|error| self.fail(error))
     }
 
-    /// Notes the first failure and reports it.
+    /// Marks the store as failed and calls the failure callback. Only the first error has an effect.
     pub(crate) fn fail(&self, error: &StoreError) {
         if self.inner.failure.set(error.clone()).is_ok() {
             self.report(error);
@@ -352,7 +364,7 @@ impl StateStore {
         keys::encode(key, &mut bytes);
         self.read(|engine| match engine.get(&bytes)? {
             None => Ok(None),
-            // The value is owned, so a payload need not be copied out of it.
+            // Reuse the owned buffer as the payload, to avoid the copy that `decode` would make.
             Some(value) if matches!(key, Key::Payload(..)) => {
                 Ok(Some(Row::Payload(rows::payload_of(value))))
             }

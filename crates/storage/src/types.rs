@@ -1,7 +1,8 @@
-//! The types with which Ordo uses openraft.
+//! The type configuration and type aliases for openraft.
 //!
-//! An entry is opaque bytes, so the log and the network carry it without decoding it. Entries hold patients' data and
-//! openraft formats them for its own log lines, so their `Debug` and `Display` show only a length.
+//! A log entry's data is opaque bytes, so the log and the network carry entries without decoding them. Entries contain
+//! patient data, and openraft formats them in its diagnostic messages, so their `Debug` and `Display` output shows only
+//! a length.
 
 use crate::runtime::OrdoRuntime;
 use bytes::Bytes;
@@ -23,24 +24,24 @@ openraft::declare_raft_types!(
 
 /// The id of a log entry.
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
-/// The id of a leader: term and node.
+/// The id of a leader, which consists of the term and the node id.
 pub type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
-/// A vote.
+/// A Raft vote.
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// A log entry.
 pub type Entry = openraft::alias::EntryOf<TypeConfig>;
-/// Contents of a log entry.
+/// The contents of a log entry: nothing (blank), a proposal's data, or a membership.
 pub type EntryPayload = openraft::alias::PayloadOf<TypeConfig>;
 /// The voters and learners of the cluster.
 pub type Membership = openraft::Membership<u64, Member>;
-/// A membership and the id of the entry that set it.
+/// A membership and the id of the log entry that established it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
-/// Log id and membership that a snapshot covers.
+/// The last log id and the membership that a snapshot covers.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-/// A snapshot: its metadata and its directory.
+/// A snapshot's metadata and directory, as openraft handles them.
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotDirectory>;
 
-/// Size of an entry's commands in bytes.
+/// Returns the size of an entry's encoded commands in bytes, or 0 for a blank or membership entry.
 #[must_use]
 pub fn entry_bytes(entry: &Entry) -> usize {
     match &entry.payload {
@@ -49,7 +50,7 @@ pub fn entry_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// Encoded protobuf of one proposal. The log and the network carry it without looking inside.
+/// The protobuf encoding of one proposal's commands. The log and the network treat the bytes as opaque.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct EntryData(pub Bytes);
 
@@ -59,7 +60,7 @@ impl fmt::Display for EntryData {
     }
 }
 
-// Entries hold patients' data: only their length may reach a log line.
+// Entries contain patient data, so only their length may appear in diagnostic output.
 impl fmt::Debug for EntryData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "EntryData({} bytes)", self.0.len())
@@ -91,12 +92,13 @@ impl fmt::Debug for EntryReply {
 /// A member of the cluster, as stored in the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Member {
-    /// Address for the other nodes, `host:port`.
+    /// The address at which other nodes reach this member, as `host:port`.
     pub peer: String,
-    /// Address for clients, `host:port`.
+    /// The address at which clients reach this member, as `host:port`.
     pub public: String,
-    /// Id drawn at the first start of its data directory. A node that lost its directory comes back with another id and
-    /// is no longer a peer: it must not vote on what it forgot.
+    /// A random id that is generated when the member's data directory is first used. A node that lost its directory
+    /// returns with a different id and is not accepted as this member, because it has forgotten its votes and log
+    /// entries.
     pub storage_id: Uuid,
 }
 
@@ -110,7 +112,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// A snapshot: a directory with a checkpoint of the state.
+/// The directory of a snapshot, which contains a checkpoint of the state store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotDirectory {
     /// The directory's path.

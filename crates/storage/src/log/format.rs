@@ -1,13 +1,13 @@
-//! Byte format of the log's files. `docs/internals/storage-format.md` describes it in tables; keep both in step.
+//! The byte format of the log's files. Keep this module consistent with `docs/internals/storage-format.md`.
 //!
-//! All integers are little-endian. Every written byte is covered by a checksum or must be zero, so that no flipped bit
-//! below the highest marker goes unnoticed.
+//! All integers are little-endian. Every written byte is covered by a checksum or must be zero, so any flipped bit in
+//! data that is known to be synced is detected.
 
 use std::ops::Range;
 
-/// Alignment of batches, and size of file headers, in bytes.
+/// The block size in bytes. Batches are aligned to blocks, and a segment's header occupies one block.
 pub(crate) const BLOCK: u64 = 4096;
-/// Format version in segment headers and meta slots.
+/// The format version that is stored in segment headers and in the slots of the meta file.
 pub(crate) const VERSION: u32 = 1;
 pub(crate) const BATCH_HEADER_BYTES: usize = 96;
 pub(crate) const RECORD_HEADER_BYTES: usize = 20;
@@ -20,7 +20,7 @@ pub(crate) const fn blocks(bytes: u64) -> u64 {
     bytes.div_ceil(BLOCK) * BLOCK
 }
 
-/// A position in the log: a segment's number and an offset in its file. Ordered as the log is written.
+/// A byte position in the log: a segment number and an offset in that segment's file. Positions compare in write order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Position {
     pub segment: u64,
@@ -43,18 +43,20 @@ pub(crate) fn is_zero(data: &[u8]) -> bool {
     data.iter().all(|byte| *byte == 0)
 }
 
-/// Contents of a segment file's first block.
+/// The header in the first block of a segment file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub number: u64,
-    /// Random. A batch belongs to the current use of the file only if it carries the same value.
+    /// A random value, chosen anew each time the file is reused. A batch with a different segment salt is stale data
+    /// from an earlier use of the file.
     pub salt: u64,
-    /// Chain value at the end of the previous segment.
+    /// The header checksum of the previous segment's last batch. Each batch stores its predecessor's checksum, and this
+    /// value continues that chain across segments.
     pub chain_seed: u32,
-    /// End of the previous segment; everything before it is synced. 0 for the first segment.
+    /// The offset at which the previous segment's data ends, all of which is synced. 0 in the first segment.
     pub previous_end: u64,
     pub length: u64,
-    /// Index of the next record.
+    /// The log index that the next appended record had when this segment was started.
     pub next_index: u64,
 }
 
@@ -106,37 +108,43 @@ impl SegmentHeader {
     }
 }
 
-/// The batch starts a new salt: older bytes that lie behind it on the disk no longer read as valid.
+/// Marks a batch that switches to a new salt, the random value that all later batches must carry. This invalidates any
+/// stale batches further on in the file.
 pub(crate) const FLAG_RESET: u32 = 1;
-/// Only with [`FLAG_RESET`]: all earlier records are dropped and the log goes on, empty, at the batch's `next_index`.
+/// Marks a batch that discards all earlier records, so that the log restarts empty at the batch's `next_index`. Always
+/// combined with [`FLAG_RESET`].
 pub(crate) const FLAG_JUMP: u32 = 2;
 
-/// Header of a batch. It fits into one sector, so it reaches the disk whole or not at all.
+/// The header of a batch of records. The header fits into one sector, so it is written atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct BatchHeader {
-    /// Length of header and records, without the padding.
+    /// The length of this header and the records in bytes, without the padding.
     pub length: u32,
     pub records: u32,
-    /// Checksum over the record headers, each of which holds its payload's checksum.
+    /// The checksum of all record headers in the batch. Each record header in turn contains the checksum of the
+    /// record's payload.
     pub records_crc: u32,
-    /// Chain value before this batch: the checksum of the previous batch.
+    /// The checksum of the previous batch's header, which chains the batches in order.
     pub previous_chain: u32,
     pub segment: u64,
     pub segment_salt: u64,
     pub salt: u64,
-    /// Index that follows the last record before this batch (after the jump, if it jumps).
+    /// The log index that the next record had when this batch was started. With `FLAG_JUMP`, the index at which the log
+    /// restarts.
     pub next_index: u64,
-    /// Position up to which everything was synced when the batch was written.
+    /// The sync marker: the position up to which the log had been synced when this batch was written.
     pub marker: Position,
-    /// The last committed index + 1; 0 for none.
+    /// The last committed index + 1, or 0 if no index is known to be committed.
     pub committed: u64,
-    /// Generation of the meta file that was synced when the batch was written.
+    /// The meta file's last synced generation when this batch was written. Lets recovery detect a lost update of the
+    /// meta file.
     pub meta_generation: u64,
     pub flags: u32,
 }
 
 impl BatchHeader {
-    /// Writes the header into the first bytes of `out` and returns its checksum, the chain's new value.
+    /// Writes the header to the start of `out`. Returns the header's checksum, which the next batch stores as
+    /// `previous_chain`.
     pub fn encode(&self, out: &mut [u8]) -> u32 {
         out[0..4].copy_from_slice(&BATCH_MAGIC);
         let mut at = 8;
@@ -170,7 +178,8 @@ impl BatchHeader {
         crc
     }
 
-    /// Reads a header; `None` if the bytes are not a valid one.
+    /// Decodes the batch header at the start of `data`, and returns it with its checksum. Returns `None` if the bytes
+    /// are not a valid header.
     pub fn decode(data: &[u8]) -> Option<(Self, u32)> {
         if data.len() < BATCH_HEADER_BYTES || data[0..4] != BATCH_MAGIC {
             return None;
@@ -200,12 +209,12 @@ impl BatchHeader {
     }
 }
 
-/// Meaning of a record.
+/// The operation that a record in a segment file represents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordKind {
-    /// The payload becomes the log's record at this index.
+    /// Appends the payload to the log at the record's index.
     Append,
-    /// Records at this index and above are removed.
+    /// Removes all records at this record's index and above.
     Truncate,
 }
 
@@ -244,27 +253,27 @@ fn record_crc(header: &[u8], parts: [&[u8]; 2]) -> u32 {
     crc
 }
 
-/// A record of a batch that was read.
+/// A record that was parsed from a batch. The payload is not copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RawRecord {
     pub kind: RecordKind,
     pub index: u64,
-    /// Range of the payload within the parsed bytes.
+    /// The range of the payload within the buffer that was passed to `read_batch`.
     pub payload: Range<usize>,
 }
 
-/// A complete batch whose header, records and padding all check.
+/// A parsed batch whose header, records and padding all passed verification.
 #[derive(Debug)]
 pub(crate) struct RawBatch {
     pub header: BatchHeader,
-    /// The header's checksum, which is the chain value after this batch.
+    /// The checksum of this batch's header, which the next batch must store as `previous_chain`.
     pub chain: u32,
     pub records: Vec<RawRecord>,
     /// Length of the batch in bytes, padding included.
     pub padded: usize,
 }
 
-/// Reads the batch that begins at `data[at]`. The error names the part that does not check.
+/// Parses and verifies the batch that begins at `data[at]`. The error describes which part is invalid.
 pub(crate) fn read_batch(data: &[u8], at: usize) -> Result<RawBatch, &'static str> {
     let data_here = data.get(at..).unwrap_or_default();
     let (header, chain) = BatchHeader::decode(data_here).ok_or("no batch begins here")?;

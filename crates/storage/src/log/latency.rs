@@ -1,33 +1,36 @@
-//! Measures how long the writer waits for the disk, including a write that has not ended.
+//! Measures the latency of the log's disk writes, including a write that is still in progress.
 
 use crate::lock::lock;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Duration from which a write with its sync is slow.
+/// The threshold at which a write, including the sync, counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// The recent durations of the log's writes, each with its sync.
+/// The latency of the log's current and recent writes. Each duration includes the sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteLatency {
-    /// The duration of the write in progress; zero without one.
+    /// The elapsed time of the write in progress, or zero if there is none.
     pub current: Duration,
-    /// The time for which every write has taken a second or more; zero if the last one was faster.
+    /// The length of the current streak of slow writes, which each take a second or more. Zero if there is no such
+    /// streak.
     pub slow_for: Duration,
-    /// The time since the start of the last write that has ended.
+    /// The time since the last completed write began, or `None` if no write has completed.
     pub last_age: Option<Duration>,
-    /// The duration of that write.
+    /// The duration of the last completed write.
     pub last: Duration,
 }
 
+/// Times the log writer's disk writes. Other threads can read the result while a write is in progress.
 #[derive(Default)]
 pub(crate) struct Stopwatch {
     times: Mutex<Times>,
     pub observer: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
-/// The starts of writes.
+/// The start times of the write in progress, of the first write in the current streak of slow writes, and of the last
+/// completed write, plus that last write's duration.
 #[derive(Default)]
 struct Times {
     current: Option<Instant>,
@@ -41,7 +44,8 @@ impl Stopwatch {
         lock(&self.times).current = Some(Instant::now());
     }
 
-    /// Ends a step of the writer. One that has not `synced` anything says nothing about the disk.
+    /// Stops timing a step of the writer. The duration is discarded unless `synced` is true, because a step without a
+    /// sync says nothing about the disk.
     pub fn stop(&self, synced: bool) {
         let mut times = lock(&self.times);
         let Some(began) = times.current.take() else {

@@ -1,8 +1,8 @@
-//! The meta file: vote, purge point and range of segments, in two slots.
+//! The log's meta file, which stores the vote, the purge point and the range of segment numbers in two redundant slots.
 //!
-//! Every update writes both slots, one after the other, each with its own sync. So both a torn write and a flipped bit
-//! leave the other slot intact: falling back on an *older* slot would forget a vote. The slots differ only between the
-//! two syncs, by one generation.
+//! Every update writes and syncs first one slot and then the other, so a torn write or a flipped bit always leaves one
+//! usable slot. Alternating between the slots would be unsafe, because falling back on an *older* slot could forget a
+//! vote. The slots differ only between the two syncs, and then by one generation.
 
 use super::format::{VERSION, is_zero, u32_at, u64_at};
 use super::{PurgePoint, Vote};
@@ -22,19 +22,20 @@ const VOTE_COMMITTED: u32 = 4;
 /// Contents of the meta file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Meta {
-    /// Number of updates so far.
+    /// A counter that every update of the meta file increments.
     pub generation: u64,
     pub vote: Option<Vote>,
     pub purge: Option<PurgePoint>,
-    /// First segment that may hold something still needed.
+    /// The number of the first segment that may contain unpurged records. Segments with lower numbers are obsolete.
     pub first_segment: u64,
-    /// The highest segment known to exist; 0 before the first. One more may exist, after a crash.
+    /// The highest segment number known to exist, or 0 in a new log. After a crash, the next higher segment may exist
+    /// too.
     pub last_segment: u64,
 }
 
 impl Meta {
-    /// Returns true if nothing in an update goes back: a forgotten vote could be cast again for another node, and a
-    /// forgotten purge point would leave a hole.
+    /// Returns true if the vote's term, the purge point and the segment range have not regressed since `before`. A
+    /// forgotten vote could be cast again for another node, and a forgotten purge point would leave a gap in the log.
     fn follows(&self, before: &Self) -> bool {
         let term = |meta: &Self| meta.vote.map(|vote| vote.term);
         let purged = |meta: &Self| meta.purge.map(|purge| purge.index);
@@ -112,7 +113,7 @@ pub(crate) struct MetaFile {
 impl MetaFile {
     pub const BYTES: u64 = 2 * SLOT_BYTES as u64;
 
-    /// Opens the meta file, or creates it in a new directory.
+    /// Opens the meta file, or creates it if the log is new. `names` lists the files in the log directory.
     pub fn open(disk: &dyn Disk, names: &[String], has_segments: bool) -> Result<Self, LogError> {
         if names.iter().any(|name| name == META_TEMPORARY) {
             disk.remove(META_TEMPORARY)
@@ -120,7 +121,8 @@ impl MetaFile {
         }
         if names.iter().any(|name| name == META_NAME) {
             let this = Self::read(disk)?;
-            // The data just read may be in the page cache only, and one slot may be old or torn.
+            // Rewrite both slots, because the data just read may exist only in the page cache, and one slot may be
+            // stale or torn.
             this.write_slots()?;
             return Ok(this);
         }
@@ -206,7 +208,7 @@ impl MetaFile {
         Ok(Self { file, meta })
     }
 
-    /// Applies `change`; durable when this returns.
+    /// Applies `change` to the meta file's contents, and makes the result durable before returning.
     pub fn update(&mut self, change: impl FnOnce(&mut Meta)) -> Result<(), LogError> {
         let before = self.meta.clone();
         change(&mut self.meta);

@@ -1,8 +1,8 @@
-//! Reads records back, from the copies in memory and from the segment files.
+//! Reads log records from the in-memory tail and from the segment files.
 //!
-//! A read is planned under the log's lock and carried out without it, so that a follower that reads old records from
-//! the disk does not delay appends. Each batch is verified again when it is read, since the disk may have damaged it
-//! after the log was opened.
+//! A read is planned under the log's lock and executed without the lock, so that reading old records from disk for a
+//! follower does not delay appends. Each batch is verified on every read, because it may have been corrupted since the
+//! log was opened.
 
 use super::format::{RecordKind, read_batch};
 use super::segment::Segment;
@@ -11,8 +11,8 @@ use crate::error::LogError;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A part of a segment file. Its batches hold ascending records without gaps; those at `index_end` and above no longer
-/// belong to the log.
+/// The byte range `offset..file_end` of a segment file, which contains consecutive records. Records at `index_end` and
+/// above must be skipped: they were truncated, or this read does not take them from here.
 pub(crate) struct Region {
     pub segment: Arc<Segment>,
     pub offset: u64,
@@ -20,12 +20,12 @@ pub(crate) struct Region {
     pub index_end: u64,
 }
 
-/// Everything that a read needs, gathered under the lock and used without it. Holding the segments keeps their files
-/// from being reused meanwhile.
+/// The inputs of a read, collected under the log's lock so that the read can run without the lock. Holding the segments
+/// prevents the writer from reusing their files during the read.
 pub(crate) struct ReadPlan {
     pub start: u64,
     pub bytes_max: usize,
-    /// Records below this index come from the files.
+    /// Records below this index are read from the segment files, and later records from `tail`.
     pub disk_end: u64,
     pub regions: Vec<Region>,
     pub tail: Vec<Record>,
@@ -83,8 +83,9 @@ impl ReadPlan {
     }
 }
 
+/// Accumulates the consecutive records of one read, up to a byte limit.
 struct Reading {
-    /// Index of the next record to take.
+    /// The log index of the next record to collect.
     next: u64,
     bytes: usize,
     bytes_max: usize,

@@ -1,12 +1,12 @@
-//! Opens the log: reads and checks every segment, cuts a torn tail, and refuses damage.
+//! Opens the log: verifies every segment, discards a torn tail, and fails on corruption.
 //!
-//! A write that a crash interrupted and a synced write that the disk damaged both appear as an invalid batch. The first
-//! was never acknowledged and may be cut, but cutting the second would silently lose acknowledged entries. Sync markers
-//! distinguish them: if a later batch or segment records that the log was synced beyond the invalid batch, it is
-//! damage.
+//! A write that a crash interrupted and a synced write that the disk corrupted both appear as an invalid batch. The
+//! first was never acknowledged and may be discarded, but discarding the second would silently lose acknowledged
+//! entries. Sync markers distinguish the two: if a later batch or segment records that the log was synced beyond the
+//! invalid batch, the batch is corrupt.
 //!
-//! Intact batches may still lie beyond a cut. Every reopening therefore writes a batch with a new salt, so that they
-//! can never be read as a continuation of the log.
+//! Intact batches may still lie beyond a torn write. Every reopening therefore writes a batch with a new salt, a random
+//! value that all later batches must carry, so that the old batches can never be read as a continuation of the log.
 
 use super::LogOptions;
 use super::format::{
@@ -39,12 +39,12 @@ pub(super) fn open(
     numbers.drain(..obsolete.len());
 
     let mut found = Found::read(&*disk, &meta, &numbers, options.index_step_bytes)?;
-    // The writer resumes at the index that follows the last record on the disk. It is saved here because `apply_purge`
-    // may raise `found.next_index` for a jump that is not written yet.
+    // The writer resumes at the index that follows the last record on the disk. Save that index first, because
+    // `apply_purge` may raise `found.next_index` to a purge point beyond the end of the segments.
     let written_next = found.next_index;
     let jump_to = found.apply_purge(&meta)?;
-    // Names are never reused: a crash could make a rename durable but not the creation before it, and so bring an older
-    // file back under the new name.
+    // Spare files never reuse a name. Otherwise a crash could persist a rename but not the file creation before it, and
+    // an older file would reappear under the new name.
     let highest_spare = names
         .iter()
         .filter_map(|name| spare_number(name))
@@ -91,7 +91,7 @@ pub(super) fn open(
     Ok((shared, writer))
 }
 
-/// Reads and checks the log without writing anything. The result is closed, so that it accepts no changes.
+/// Reads and verifies the log without writing anything. The returned log is closed, so it refuses all changes.
 pub(super) fn open_to_read(disk: &dyn Disk) -> Result<Arc<SharedLog>, LogError> {
     let options = LogOptions::default();
     let (_, mut numbers) = list(disk)?;
@@ -105,7 +105,7 @@ pub(super) fn open_to_read(disk: &dyn Disk) -> Result<Arc<SharedLog>, LogError> 
     })))
 }
 
-/// The names of all files, and the numbers of the segments among them in ascending order.
+/// Returns the names of all files in the log directory, and the numbers of the segment files in ascending order.
 fn list(disk: &dyn Disk) -> Result<(Vec<String>, Vec<u64>), LogError> {
     let names = disk
         .list()
@@ -118,8 +118,9 @@ fn list(disk: &dyn Disk) -> Result<(Vec<String>, Vec<u64>), LogError> {
     Ok((names, numbers))
 }
 
-/// Writes and syncs a batch with a new salt after the last valid batch, so that no later recovery accepts the old data
-/// beyond it. With `jump_to`, the batch also completes an interrupted purge by restarting the log at that index.
+/// Writes and syncs a batch with a new random salt after the last valid batch, so that no later recovery accepts the
+/// stale data further on in the file. With `jump_to`, the batch also completes an interrupted purge by restarting the
+/// log at that index.
 ///
 /// For example, a crash tore the batch at offset 8192 but left the next one, at 12288, intact. The new batch fills the
 /// block at 8192. The next recovery reaches the batch at 12288, and rejects it because it has the old salt.
@@ -160,7 +161,8 @@ fn begin(
     Ok(found.resume(&segment, found.next_index))
 }
 
-/// Takes over spare files, and segments that were purged before the crash.
+/// Hands the spare files found at startup to the writer, and deletes those that are surplus or have the wrong length.
+/// Also recycles the `obsolete` segments, which were purged before the last stop.
 fn adopt_leftovers(
     writer: &mut LogWriter,
     names: &[String],
@@ -205,7 +207,7 @@ fn adopt_leftovers(
     Ok(())
 }
 
-/// Contents of the segments, as far as they were read.
+/// The state of the log as reconstructed from the batches that recovery has replayed so far.
 #[derive(Default)]
 struct Found {
     segments: VecDeque<Arc<Segment>>,
@@ -213,11 +215,12 @@ struct Found {
     first_index: u64,
     next_index: u64,
     chain: u32,
-    /// End of the last complete batch in the last segment.
+    /// The offset at which the last valid batch of the last segment ends.
     end: u64,
     segment_salt: u64,
     salt: u64,
-    /// Up to where the last batch says that the log was synced.
+    /// The last valid batch's sync marker: the position up to which the log had been synced when that batch was
+    /// written.
     marker: Position,
     committed: Option<u64>,
     meta_generation: u64,
@@ -254,7 +257,8 @@ impl Found {
         for number in numbers {
             headers.push(open_segment(disk, *number)?);
         }
-        // All segments share one buffer, because allocating memory for a segment takes longer than reading it.
+        // All segments share one buffer, because allocating a segment-sized buffer takes longer than reading the
+        // segment.
         let mut data = Vec::new();
         for (at, (segment, header)) in headers.iter().enumerate() {
             let end = headers.get(at + 1).map(|(_, next)| next.previous_end);
@@ -341,8 +345,8 @@ impl Found {
         Ok(())
     }
 
-    /// Returns true if a batch later in the file has a sync marker beyond `here`. The invalid batch at `here` was then
-    /// synced, so it is damaged and not torn.
+    /// Returns true if a batch later in the file has a sync marker beyond `here`, that is, records that the log was
+    /// synced past `here`. The invalid batch at `here` is then corrupt rather than a torn write.
     ///
     /// For example, the batch at offset 8192 is invalid and the one at 12288 is intact. If the latter's marker is 8192,
     /// both belonged to one write that may never have been synced, and recovery cuts the log at 8192. If its marker is
@@ -359,7 +363,8 @@ impl Found {
         })
     }
 
-    /// Refuses a batch that is not the next one.
+    /// Checks that a batch continues the log: the segment number, salts, checksum chain and index must match the
+    /// preceding batch.
     fn check_next(&self, header: &BatchHeader, segment: u64) -> Result<(), &'static str> {
         if header.segment != segment || header.segment_salt != self.segment_salt {
             return Err("the batch is from an earlier use of this file");
@@ -376,8 +381,8 @@ impl Found {
         Ok(())
     }
 
-    /// Replays a batch if it continues the log, updating the log's bounds and its index. All checks come before the
-    /// first change, so a rejected batch leaves `self` as it was.
+    /// Replays a batch that continues the log, updating the log's bounds and the sparse index. All checks come before
+    /// the first change, so a rejected batch leaves `self` unchanged.
     fn take(
         &mut self,
         batch: &RawBatch,
@@ -442,7 +447,8 @@ impl Found {
         Ok(())
     }
 
-    /// Drops the purged records. If the purge went past the end, returns the index at which the log goes on.
+    /// Drops the records up to the meta file's purge point. If the purge point is beyond the last record, returns the
+    /// index at which the log must restart.
     fn apply_purge(&mut self, meta: &MetaFile) -> Result<Option<u64>, LogError> {
         let Some(purge) = meta.meta.purge else {
             return Ok(None);
@@ -476,8 +482,8 @@ impl Found {
         Ok(None)
     }
 
-    /// Rewrites the part of the last segment that no sync marker covers. After a failed sync, the kernel may keep that
-    /// data in the page cache but mark it as clean, so that another sync alone would not write it.
+    /// Rewrites the end of the last segment, which no batch's sync marker shows to be synced. After a failed sync, the
+    /// kernel may keep that data in the page cache but mark it as clean, so that another sync alone would not write it.
     ///
     /// For example, if the last batch ends at offset 16384 and its marker is 8192, the bytes `8192..16384` are
     /// rewritten.

@@ -1,10 +1,11 @@
-//! Moves from one segment file to the next, and recycles old ones.
+//! Rolls the log over to the next segment file, and recycles purged segments.
 //!
-//! Syncing an overwrite is cheaper than syncing a file that grows, so purged segments are kept as spares and reused.
-//! Each use has a new salt, which invalidates the old contents without erasing them. A segment gets its name only after
-//! its header is synced, so recovery never finds one without a header.
+//! Syncing an overwrite is cheaper than syncing a growing file, so purged segments are kept as spare files and reused.
+//! Each reuse gets a new random salt, which invalidates the old contents without erasing them. A file is renamed to a
+//! segment name only after its header is synced, so recovery never finds a segment without a header.
 //!
-//! To get rid of old contents, the log is sealed: it goes on in a new file, and none of its earlier files is reused.
+//! To erase old contents from the disk, the log is sealed: writing continues in a new file, and no earlier file is
+//! reused.
 
 use super::format::{BLOCK, Position, SegmentHeader};
 use super::meta::MetaFile;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl LogWriter {
-    /// Describes a spare file to create ahead of its use, if one will be needed. Ask after each step; the answer comes
-    /// once for each segment.
+    /// Returns a job that preallocates the next segment file, if there is no spare file and the active segment is over
+    /// a quarter full. Call this after each step. At most one job is returned per segment.
     pub fn spare_job(&mut self) -> Option<SpareJob> {
         let due = !self.failed
             && !self.spare_is_made
@@ -31,8 +32,8 @@ impl LogWriter {
         })
     }
 
-    /// Takes over the file that a [`SpareJob`] created. A failed job is only a warning: the writer creates a file
-    /// itself when it needs one, and that failure counts.
+    /// Adds the file that a [`SpareJob`] created to the spare files. A failed job is only logged, because the writer
+    /// creates a file itself when necessary, and only a failure then is fatal.
     pub fn spare_made(&mut self, made: SpareMade) {
         self.spare_is_made = false;
         match made.0 {
@@ -55,7 +56,7 @@ impl LogWriter {
         }
     }
 
-    /// Ends the segment and begins the next one, with space for `needed` bytes.
+    /// Finishes the active segment and starts a new segment that is at least `needed` bytes long.
     pub(super) fn roll(&mut self, needed: u64) -> Result<(), LogError> {
         self.write_out()?;
         self.recycle()?;
@@ -94,7 +95,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// See [`Log::seal`](super::Log::seal).
+    /// Deletes all spare files, starts a new segment, and bars the earlier segments from reuse. See
+    /// [`Log::seal`](super::Log::seal).
     pub(super) fn seal(&mut self) -> Result<(), LogError> {
         self.sealed_below = self.active.number + 1;
         self.remove_spares(0)?;
@@ -103,7 +105,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Removes the segments below `first` from the log. Readers may still hold them.
+    /// Moves the segments with numbers below `first` from the log to the `retired` list, because readers may still be
+    /// using their files.
     pub(super) fn retire_segments(&mut self, first: u64) {
         let mut state = self.shared.lock();
         while state
@@ -115,7 +118,8 @@ impl LogWriter {
         }
     }
 
-    /// Turns retired segments that nobody reads any more into spares, or removes them if there are enough.
+    /// Renames the purged segments that no longer have readers to spare files for reuse. A segment is deleted instead
+    /// if it is sealed or oversized, or if there are enough spares.
     pub(super) fn recycle(&mut self) -> Result<(), LogError> {
         let mut changed = false;
         let mut kept = Vec::new();
@@ -152,7 +156,8 @@ impl LogWriter {
         }
         self.retired = kept;
         if changed {
-            // Before any of them is written to, so that no file's bytes contradict its durable name.
+            // Make the renames durable before any of these files is reused. Otherwise a crash could leave new contents
+            // under an old segment name.
             self.disk
                 .sync_directory()
                 .map_err(LogError::io("sync the directory of", "segments"))?;
@@ -162,11 +167,11 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Removes the unused files, except `kept` for the next segments.
+    /// Deletes all but `kept` of the spare segment files.
     pub(super) fn remove_spares(&mut self, kept: usize) -> Result<(), LogError> {
         self.recycle()?;
         let mut removed = Vec::new();
-        // Not synced: one that a crash brings back is a spare again.
+        // The deletions need no directory sync: a file that reappears after a crash is simply a spare again.
         for spare in self.spares.split_off(self.spares.len().min(kept)) {
             self.disk
                 .remove(&spare.name)
@@ -178,17 +183,18 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Closes removed files on another thread. That is when the system frees their pages and blocks, and no append should
-    /// wait for it.
+    /// Closes deleted files on another thread. The kernel frees a deleted file's pages and blocks at the last close,
+    /// which must not delay appends.
     fn close_removed(&self, files: Vec<Arc<dyn DiskFile>>) {
         if self.has_thread && !files.is_empty() {
-            // If no thread can be started they are closed here.
+            // If the thread can't be started, the closure is dropped and the files are closed on this thread.
             let _ = std::thread::Builder::new()
                 .name("ordo-log-close".to_owned())
                 .spawn(move || drop(files));
         }
     }
 
+    /// Publishes the log's size on disk, the reclaimable part of that size, and whether any sealed segment remains.
     pub(super) fn count_bytes(&self) {
         let state = self.shared.lock();
         let segments: u64 = state.segments.iter().map(|segment| segment.length).sum();
@@ -205,7 +211,8 @@ impl LogWriter {
     }
 }
 
-/// Turns `spare` into the segment that `header` describes. Durable, name included, when this returns.
+/// Turns the spare file into a segment by writing `header` and renaming the file. Both changes are durable when this
+/// returns.
 pub(super) fn place_segment(
     disk: &dyn Disk,
     spare: Spare,

@@ -1,8 +1,8 @@
-//! Segment files, their names, and the creation of spare files.
+//! Segment files, their names, and the preallocation of spare files for future segments.
 //!
-//! A spare is filled with zeros before its use, because syncs are slower in a file whose blocks have never been
-//! written. The filling shares the disk with the log's own syncs, so it proceeds in small pieces with pauses between
-//! them, and little faster than the log needs the file: a disk with a limit on its throughput stalls after a burst.
+//! A spare file is filled with zeros before use, because syncs are slower on blocks that have never been written. The
+//! fill shares the disk with the log's own syncs, so it is done in small chunks with pauses, and only slightly faster
+//! than needed: a disk with a throughput quota stalls after a burst.
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
@@ -12,13 +12,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const SEGMENT_SUFFIX: &str = ".segment";
-/// Bytes of a new file that are filled between two syncs.
+/// The number of bytes of zeros that are written to a new spare file between two syncs.
 const FILL_BYTES: u64 = 512 << 10;
-/// Longest pause between two of them, so that the file is ready in time where much is written.
+/// The maximum length of one pause while a spare file is filled, so that the file is ready in time under heavy load.
 const FILL_PAUSE_MAX: Duration = Duration::from_millis(25);
-/// How many times faster than the log is written a file is filled. It is begun with three quarters of a segment left.
+/// The target rate for filling a spare file, as a multiple of the log's write rate. The fill starts when three quarters
+/// of the active segment are still free.
 const FILL_LEAD: u64 = 4;
-/// Most further pauses after a piece while the log is written more slowly than that.
+/// The maximum number of extra pauses after each chunk of a spare file while the fill is ahead of its target rate. This
+/// ensures progress when the log is idle.
 const FILL_WAITS_MAX: u32 = 10;
 const SPARE_PREFIX: &str = "spare-";
 
@@ -26,7 +28,7 @@ pub(crate) fn segment_name(number: u64) -> String {
     format!("{number:020}{SEGMENT_SUFFIX}")
 }
 
-/// The number in a segment's name, `None` for other files.
+/// Parses the segment number from a file name. Returns `None` if the name is not that of a segment.
 pub(crate) fn segment_number(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SEGMENT_SUFFIX)?;
     (digits.len() == 20).then(|| digits.parse().ok()).flatten()
@@ -36,18 +38,19 @@ pub(crate) fn spare_name(number: u64) -> String {
     format!("{SPARE_PREFIX}{number}")
 }
 
-/// The number in a spare file's name, `None` for other files.
+/// Parses the number from a spare file's name. Returns `None` if the name is not that of a spare file.
 pub(crate) fn spare_number(name: &str) -> Option<u64> {
     name.strip_prefix(SPARE_PREFIX)?.parse().ok()
 }
 
-/// An open segment. Every holder may read it: the writer reuses the file only when nobody else holds it.
+/// An open segment file. Reading through any `Arc` of the segment is safe, because the writer reuses the file only
+/// after all other references are dropped.
 pub(crate) struct Segment {
     pub number: u64,
     pub name: String,
     pub file: Arc<dyn DiskFile>,
     pub length: u64,
-    /// End of its last batch, once a later segment was begun.
+    /// The offset at which the segment's last batch ends. Valid only once the next segment has been started.
     end: AtomicU64,
 }
 
@@ -71,31 +74,32 @@ impl Segment {
     }
 }
 
-/// An unused segment file.
+/// A spare segment file, which is preallocated or recycled and will become a future segment.
 pub(crate) struct Spare {
     pub name: String,
     pub file: Arc<dyn DiskFile>,
     pub length: u64,
 }
 
-/// Creates a segment file ahead of its use. This takes a while, and may run on a thread of its own.
+/// A job that preallocates a segment file. The job is slow, and may run on a separate thread.
 pub struct SpareJob {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) name: String,
     pub(crate) length: u64,
 }
 
-/// Result of a [`SpareJob`], for [`super::LogWriter::spare_made`].
+/// The result of a [`SpareJob`], to be passed to [`super::LogWriter::finish_spare_job`].
 pub struct SpareMade(pub(crate) Result<Spare, LogError>);
 
 impl SpareJob {
-    /// Creates the file, fills it with zeros and syncs it once.
+    /// Creates the file, fills it with zeros without pausing, and syncs once at the end.
     pub fn run(self) -> SpareMade {
         SpareMade(self.make(u64::MAX, |_took| ()))
     }
 
-    /// The same for a thread beside the log, to which it leaves most of the disk's time. `written` returns the
-    /// bytes that the log has written so far.
+    /// Creates the file and fills it with zeros in small chunks, pausing so that the log gets most of the disk's time.
+    /// Meant for a background thread. `written` returns the number of bytes that the log has written so far, which
+    /// paces the fill.
     #[allow(
         clippy::disallowed_methods,
         reason = "the thread has nothing else to do"
@@ -115,8 +119,9 @@ impl SpareJob {
         }))
     }
 
-    /// Creates the file in its full length without filling it. Syncs cost about twice as much in such a file, until it
-    /// is reused. Filling it now would hold up the log for as long as hundreds of syncs.
+    /// Creates a sparse file of the full length, for when the writer needs a segment and has no spare. Syncs cost about
+    /// twice as much until the file is reused, but filling the file now would stall the log for as long as hundreds of
+    /// syncs.
     pub(crate) fn make_unfilled(self) -> Result<Spare, LogError> {
         let Self { disk, name, length } = self;
         let file = disk.create(&name).map_err(LogError::io("create", &name))?;
@@ -125,24 +130,26 @@ impl SpareJob {
         Ok(Spare { name, file, length })
     }
 
-    /// Creates the file, and calls `pause` between two pieces with the time that the first took.
+    /// Creates the file and fills it with zeros in chunks of `piece_bytes`. Between two chunks, calls `pause` with the
+    /// time that the previous chunk took.
     fn make(self, piece_bytes: u64, pause: impl FnMut(Duration)) -> Result<Spare, LogError> {
         let Self { disk, name, length } = self;
         let file = disk.create(&name).map_err(LogError::io("create", &name))?;
         if let Err(error) = fill(&*file, &name, length, piece_bytes, pause) {
-            // On a full disk it would take the remaining space.
+            // Delete the partial file, which on a full disk would occupy all the remaining space.
             if let Err(error) = disk.remove(&name) {
                 tracing::warn!(%error, name, "an unfinished log segment could not be removed");
             }
             return Err(error);
         }
-        // Its large pieces would be looked through at every sync of a small part, which costs a third of the syncs.
+        // The fill leaves the file in the page cache in large chunks, which the kernel would scan at every sync of a
+        // small append. That would lower the sync rate by about a third.
         file.drop_cache();
         Ok(Spare { name, file, length })
     }
 }
 
-/// Fills a file with zeros and syncs it.
+/// Fills a file with zeros, syncing after every `piece_bytes` and calling `pause` between the chunks.
 fn fill(
     file: &dyn DiskFile,
     name: &str,
@@ -153,7 +160,7 @@ fn fill(
     let mut written = 0;
     while written < length {
         let began = Instant::now();
-        // The log's own syncs wait behind whatever is written here.
+        // Write one chunk at a time, because the log's own syncs queue behind this write.
         let end = written + piece_bytes.min(length - written);
         file.preallocate(written, end)
             .map_err(LogError::io("fill", name))?;

@@ -1,7 +1,9 @@
-//! The state that handles, readers and the writer share: the queue, the newest records, and the index of the segments.
+//! The state that the log's handles, readers and writer share: the operation queue, the newest records, and the sparse
+//! index of the segments.
 //!
-//! Consensus may read an entry as soon as it has appended it, so the newest records are served from memory before they
-//! are written. There is one lock. Async tasks take it, so it is held briefly and never across a disk operation.
+//! Consensus may read an entry immediately after appending it, so the newest records are served from memory even before
+//! they are written. One lock protects the state. Async tasks take that lock, so it is held only briefly and never
+//! across a disk operation.
 
 use super::format::Position;
 use super::latency::Stopwatch;
@@ -13,7 +15,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// An operation for the writer. Operations are carried out in the order in which they were queued.
+/// An operation for the log's writer, which executes operations in queue order.
 pub(crate) enum Op {
     Append {
         records: Vec<Record>,
@@ -50,7 +52,7 @@ impl Op {
         }
     }
 
-    /// The callback of whoever waits for the operation, if anybody does.
+    /// Returns the operation's completion callback, if this kind of operation has one.
     pub fn into_done(self) -> Option<Done> {
         match self {
             Self::Append { done, .. } | Self::Vote { done, .. } | Self::Flush { done } => {
@@ -65,15 +67,15 @@ impl Op {
     }
 }
 
-/// Says that the records from `first_index` on begin in the batch at `position`, and follow in file order up to the
-/// next entry.
+/// An entry of the log's sparse index. The record `first_index` is in the batch at `position`, and the records up to
+/// the next index entry follow in file order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexEntry {
     pub first_index: u64,
     pub position: Position,
 }
 
-/// Changes that the writer made to the index, in order.
+/// A change to the sparse index, which the writer publishes once the corresponding batch is synced.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum IndexChange {
     Add(IndexEntry),
@@ -81,19 +83,20 @@ pub(crate) enum IndexChange {
     Clear,
 }
 
-/// The state behind the lock.
+/// The log's mutable state, protected by the lock in [`SharedLog`].
 pub(crate) struct State {
     pub queue: VecDeque<Op>,
-    /// The newest records, without gaps, the last of them `next_index - 1`.
+    /// The newest records, cached in memory. They are consecutive and end at index `next_index - 1`.
     pub tail: VecDeque<Record>,
     pub tail_bytes: usize,
     pub tail_bytes_max: usize,
     pub first_index: u64,
     pub next_index: u64,
-    /// Index below which everything is synced, as far as it is still part of the log.
+    /// All of the log's current records below this index are synced to disk.
     pub synced_next: u64,
-    /// Number of truncations and jumps that are queued or not yet synced. While there are any, the writer's progress
-    /// does not advance `synced_next`, because the writer may be syncing records that have since been replaced.
+    /// The number of truncations and jumps (restarts of the log at another index) that are queued or not yet synced.
+    /// While there are any, the writer's progress does not advance `synced_next`, because the writer may be syncing
+    /// records that have since been replaced.
     ///
     /// For example, while the writer syncs records 7 to 9, consensus truncates from 8 and appends a new 8 and 9. If
     /// that sync moved `synced_next` to 10, the new records would count as durable and could be dropped from `tail`,
@@ -104,7 +107,7 @@ pub(crate) struct State {
     pub committed: Option<u64>,
     pub segments: VecDeque<Arc<Segment>>,
     pub index: VecDeque<IndexEntry>,
-    /// End of the written part of the last segment.
+    /// The position at which the synced data in the last segment ends.
     pub written_end: Position,
     pub failed: Option<LogError>,
     pub closed: bool,
@@ -180,7 +183,8 @@ impl State {
         Ok(bytes)
     }
 
-    /// Drops records from memory that readers can get from the disk, oldest first.
+    /// Evicts the oldest records from the in-memory tail until the tail fits its size limit. Unsynced records are never
+    /// evicted.
     pub fn shrink_tail(&mut self) {
         while self.tail_bytes > self.tail_bytes_max && self.tail_first() < self.synced_next {
             let Some(record) = self.tail.pop_front() else {
@@ -202,7 +206,8 @@ impl State {
         self.committed = self.committed.filter(|committed| *committed < from);
     }
 
-    /// Updates the index after a write, and moves the end of the synced part.
+    /// Publishes a synced write: applies `changes` to the sparse index and advances the synced position to `end`.
+    /// `written_next` is the log index that follows the last written record.
     pub fn apply_written(
         &mut self,
         changes: &mut Vec<IndexChange>,
@@ -245,8 +250,8 @@ impl State {
         self.shrink_tail();
     }
 
-    /// Drops index entries that only lead to records below `first_needed`, and returns the first segment that is still
-    /// needed. `written_next` is the index that follows the last record on the disk.
+    /// Drops the sparse index entries that cover only records below `first_needed`, and returns the number of the first
+    /// segment that is still needed. `written_next` is the log index that follows the last record on the disk.
     pub fn trim_index(&mut self, first_needed: u64, written_next: u64, active_segment: u64) -> u64 {
         if first_needed >= written_next {
             self.index.clear();
@@ -284,7 +289,8 @@ impl State {
         bytes.saturating_sub(start.offset)
     }
 
-    /// Gathers everything that a read needs, so that it can run without the lock.
+    /// Plans a read of the records `start..end` by collecting their file regions and in-memory copies, so that the read
+    /// can run without the lock.
     pub fn plan_read(&self, start: u64, end: u64, bytes_max: usize) -> ReadPlan {
         let start = start.max(self.first_index);
         let end = end.min(self.next_index);
@@ -365,7 +371,8 @@ impl State {
     }
 }
 
-/// The state with its lock, and everything around it.
+/// The data that the log's handles and writer share: the locked state, the callback that wakes the writer, and
+/// statistics.
 pub(crate) struct SharedLog {
     state: Mutex<State>,
     notify: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -392,8 +399,8 @@ impl SharedLog {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {
-        // Between lock and unlock the state is never half changed, except by a broken invariant, and then the panic
-        // that poisoned the lock stops the node.
+        // Poisoning is ignored. Only a failed invariant check can leave the state half updated, and that panic already
+        // stops the node.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -456,7 +463,7 @@ impl SharedLog {
         if let Some(first) = records.first() {
             if state.is_empty() && state.next_index != first.index {
                 // An empty log that was never purged may begin at any index. The writer will write a jump to that
-                // index, and decrement `cuts_queued` once the jump is synced.
+                // index, and decrement `pending_truncations` once the jump is synced.
                 state.cuts_queued += 1;
                 state.first_index = first.index;
                 state.next_index = first.index;
@@ -507,7 +514,7 @@ impl SharedLog {
                 expected: state.first_index.saturating_sub(1),
             });
         }
-        // The log restarts at `next` if the point is past its last record, or if the log is empty, was never purged,
+        // The log restarts at `next` if the point is beyond the last record, or if the log is empty, was never purged,
         // and would have continued at a higher index. For example, with records 1 to 20, a purge through 100 jumps to
         // 101, while a purge through 20 only empties the log.
         let jumps = next > state.next_index || next < state.first_index;

@@ -1,7 +1,8 @@
-//! Runs the writer as a task, for simulations.
+//! Runs the log's writer as an async task, for simulations.
 //!
-//! Their clock stands still while a thread runs, so a writer on a thread would take no simulated time. Here a write
-//! and its sync each have a duration, in which consensus goes on and a simulated crash can lose the records.
+//! The simulated clock does not advance while a thread runs, so a writer on a thread would take no simulated time. In a
+//! task, each write and each sync has a duration, during which consensus continues and a simulated crash can lose the
+//! records.
 
 use super::{LogWriter, Step};
 use crate::driver::pause;
@@ -11,8 +12,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 impl LogWriter {
-    /// Drives the writer until the log is closed or fails. `delay` is drawn for each group, whose write and sync each
-    /// take half of it.
+    /// Drives the writer until the log is closed or fails. `delay` returns the simulated disk latency for each group of
+    /// operations: half is spent before the write, and half before the sync.
     pub async fn run_as_task(mut self, mut delay: impl FnMut() -> Duration + Send) {
         let work = Arc::new(Notify::new());
         let wake = Arc::clone(&work);
@@ -47,7 +48,7 @@ impl LogWriter {
                     }
                 }
                 Step::Closed => {
-                    // The failure was recorded, and nobody is left to notify.
+                    // A failure here is recorded in the log's state, and no caller is waiting for the result.
                     let _ = self.write_marker();
                     return;
                 }

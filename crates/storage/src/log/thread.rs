@@ -1,7 +1,8 @@
-//! Runs the writer on a thread of its own, because a sync would block the async runtime.
+//! Runs the log's writer on a dedicated thread, because a sync would block the async runtime.
 //!
-//! The thread parks while the queue is empty. When it has been idle for a while it writes a sync marker, without which
-//! damage to the last batch would look like a torn write.
+//! The thread parks while the queue is empty. After being idle for a while, the writer appends a sync marker, an empty
+//! batch which records that the previous batch is synced. Without the marker, corruption of the last batch would look
+//! like a torn write.
 
 use super::segment::{SpareJob, SpareMade};
 use super::shared::SharedLog;
@@ -14,19 +15,20 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Time from which a step is logged as slow.
+/// The duration at which a step of the writer is logged as slow.
 const SLOW: Duration = Duration::from_millis(50);
-/// Least time between two such lines.
+/// The minimum interval between two log messages about slow writes.
 const SLOW_LOGGED_EVERY: Duration = Duration::from_secs(10);
 
-/// The running writer. Dropping it closes the log and waits until everything queued is written.
+/// A handle to the writer's thread. Dropping the handle closes the log and waits until all queued operations are
+/// written.
 pub struct LogThread {
     shared: Arc<SharedLog>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl LogWriter {
-    /// Drives the writer on a thread of its own.
+    /// Drives the writer on a dedicated thread.
     ///
     /// # Errors
     /// If the system can't start a thread.
@@ -36,14 +38,15 @@ impl LogWriter {
         let thread = thread::Builder::new()
             .name("ordo-log".to_owned())
             .spawn(move || {
-                // Those who wait for the log would do so for ever, and the node would go on without one.
+                // Turn a panic into a failure of the log. Otherwise waiting callers would hang forever, and the node
+                // would keep running without a log.
                 if panic::catch_unwind(AssertUnwindSafe(|| self.run())).is_err() {
                     let _ = self.fail(LogError::Panicked);
                 }
             })?;
         let wake = thread.thread().clone();
         shared.set_notify(Box::new(move || wake.unpark()));
-        // Work that was queued before this line woke nobody.
+        // Wake the writer once, because operations queued before the callback was set did not wake it.
         thread.thread().unpark();
         Ok(LogThread {
             shared,
@@ -61,8 +64,8 @@ impl LogWriter {
                     let idle_since = Instant::now();
                     thread::park_timeout(self.idle_marker_after());
                     self.look_after_spares(&made_in, &made_out);
-                    // A wake-up for work that was already done ends the wait early, and does not mean that the writer
-                    // was idle for long.
+                    // A spurious wakeup, for work that was already done, ends the park early. So measure the actual
+                    // idle time.
                     let long_idle = idle_since.elapsed() >= self.idle_marker_after();
                     if long_idle
                         && self.is_idle()
@@ -75,7 +78,8 @@ impl LogWriter {
                     }
                 }
                 Step::Closed => {
-                    // The failure was logged and recorded, and nobody is left to notify.
+                    // A failure here is logged and recorded in the log's state, and no caller is waiting for the
+                    // result.
                     let _ = self.write_marker();
                     return;
                 }
@@ -84,7 +88,8 @@ impl LogWriter {
         }
     }
 
-    /// Takes a step, and logs what it did if it was slow. One sync of a few bytes and nothing else points to the disk.
+    /// Runs `step` and logs what the step did if it was slow. A slow step with only one small sync indicates a slow
+    /// disk. `logged` is the time of the last such message, for rate limiting.
     fn timed(&mut self, step: fn(&mut Self) -> Step, logged: &mut Option<Instant>) -> Step {
         let syncs = self.shared.syncs();
         let bytes = self.shared.written_bytes();
@@ -107,7 +112,8 @@ impl LogWriter {
         step
     }
 
-    /// A slow disk is tried again at once, so that it stops counting as slow as soon as it has recovered.
+    /// Returns true if the idle writer should test the disk with a probe write, because nothing was synced for
+    /// `probe_after`. A slow disk is probed again at once, so that its recovery is noticed promptly.
     fn is_probe_due(&self) -> bool {
         let latency = self.shared.stopwatch.read();
         let is_due =
@@ -120,7 +126,8 @@ impl LogWriter {
         state.queue.is_empty() && !state.closed
     }
 
-    /// Has spare files created on a short-lived thread, ahead of time: filling one takes as long as many syncs.
+    /// Collects finished spare files, and starts a short-lived thread to preallocate the next segment file if one is
+    /// due. Filling a file takes as long as many syncs, so the writer must not wait for that.
     fn look_after_spares(&mut self, made_in: &Sender<SpareMade>, made_out: &Receiver<SpareMade>) {
         while let Ok(made) = made_out.try_recv() {
             self.spare_made(made);
@@ -139,12 +146,12 @@ impl LogWriter {
 }
 
 fn make(job: SpareJob, log: &SharedLog, made: &Sender<SpareMade>) {
-    // The writer may have ended meanwhile; the next start removes the file.
+    // The send fails if the writer has already exited. The next start then reuses or deletes the file.
     let _ = made.send(job.run_beside_the_log(|| log.written_bytes()));
 }
 
 impl LogThread {
-    /// Closes the log, and waits until everything queued is written and the thread has ended.
+    /// Closes the log, and waits until all queued operations are written and the thread has exited.
     pub fn join(mut self) {
         self.end();
     }
@@ -152,7 +159,7 @@ impl LogThread {
     fn end(&mut self) {
         self.shared.close();
         if let Some(thread) = self.thread.take() {
-            // A panic was recorded as the log's failure.
+            // The result can be ignored, because the thread records a panic as the log's failure.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! Verifies the files of an open log in steps, as the next start would read them.
+//! Incrementally verifies the files of an open log, reading them as recovery would at the next start.
 
 use super::Log;
 use super::format::{BLOCK, BatchHeader, SegmentHeader, read_batch};
@@ -7,10 +7,10 @@ use crate::disk::Disk;
 use crate::error::LogError;
 use std::sync::Arc;
 
-/// Bytes of one step, unless its first batch is longer.
+/// The number of bytes that one verification step reads, unless the step's first batch is longer.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// Where the verification of a log continues. The default is its beginning.
+/// The position at which an incremental verification of the log resumes. The default is the beginning of the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogCursor {
     segment: u64,
@@ -18,15 +18,16 @@ pub(crate) struct LogCursor {
 }
 
 impl Log {
-    /// Verifies what follows `cursor`, and returns its length; `None` at the end. The files are opened by name in
-    /// `disk`, since an open one stays readable after it was deleted.
+    /// Verifies the next part of the log and advances `cursor`. Returns the number of bytes verified, or `None` at the
+    /// end of the log. Files are reopened by name in `disk`, because an already open handle would not reveal that a
+    /// file was deleted.
     pub(crate) fn verify_step(
         &self,
         disk: &dyn Disk,
         cursor: &mut LogCursor,
     ) -> Result<Option<u64>, LogError> {
         let state = self.shared.lock();
-        // The file is not reused while this holds its segment.
+        // Holding an `Arc` of the segment keeps the writer from reusing the file during this step.
         let segment = state
             .segments
             .iter()
@@ -68,7 +69,7 @@ impl Log {
                 |data: &[u8]| BatchHeader::decode(data).map_or(0, |decoded| decoded.0.length);
             let first = u64::from(length(&read(BLOCK)?)).next_multiple_of(BLOCK);
             let data = read(first.max(STEP_BYTES))?;
-            // A batch that the step cuts off begins the next one.
+            // A batch that extends beyond the bytes just read is left for the next step.
             while at == 0 || (at < data.len() && at + length(&data[at..]) as usize <= data.len()) {
                 at += read_batch(&data, at).map_err(|why| damage(at, why))?.padded;
             }

@@ -1,8 +1,9 @@
-//! The log's only writer. It turns the queue into batches, syncs once for all of them, and then notifies those who
-//! wait.
+//! The log's only writer. It encodes the queued operations as batches, syncs once for all of them, and then notifies
+//! the waiting callers.
 //!
-//! A sync costs far more than a write, so whatever is queued during one sync shares the next. Appends, truncations,
-//! purges and votes pass through the same queue, and therefore take effect in the order in which consensus issued them.
+//! A sync costs far more than a write, so all operations that are queued during one sync share the next (group commit).
+//! Appends, truncations, purges and votes pass through the same queue, and therefore take effect in the order in which
+//! consensus issued them.
 
 use super::format::{
     BATCH_HEADER_BYTES, BLOCK, BatchHeader, FLAG_JUMP, FLAG_RESET, Position, RECORD_HEADER_BYTES,
@@ -22,25 +23,25 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Step {
-    /// Some of the queue was written; there may be more.
+    /// Some queued operations were executed, and more may remain.
     Worked,
     /// Nothing was queued.
     Idle,
-    /// The log was closed and everything queued is written. No further step is needed.
+    /// The log was closed and all queued operations are written. No further step is needed.
     Closed,
     /// A write or sync failed, now or earlier. No further step is possible.
     Failed,
 }
 
-/// A batch under construction in the buffer.
+/// The batch that is currently being assembled in the write buffer.
 struct OpenBatch {
-    /// Offset of its beginning in the buffer.
+    /// The offset in the write buffer at which the batch begins.
     start: usize,
     header: BatchHeader,
     first_append: Option<u64>,
 }
 
-/// Writes the log. There is one, owned by its driver; everybody else uses a [`super::Log`].
+/// The log's single writer, owned by the thread or task that drives it. All other code uses a [`super::Log`] handle.
 pub struct LogWriter {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) options: LogOptions,
@@ -49,7 +50,8 @@ pub struct LogWriter {
     pub(super) spares: Vec<Spare>,
     /// Segments whose records are all purged, but which may still have readers.
     pub(super) retired: Vec<Arc<Segment>>,
-    /// Segments with lower numbers are sealed: their files are removed, never reused.
+    /// Segments with numbers below this one are sealed: once purged, their files are deleted instead of reused, so that
+    /// their contents are erased.
     pub(super) sealed_below: u64,
     pub(super) next_spare: u64,
     pub(super) active: Arc<Segment>,
@@ -57,24 +59,27 @@ pub struct LogWriter {
     /// left from an earlier use of the file.
     pub(super) active_salt: u64,
     /// The random value that new batches carry in addition to `active_salt`. It starts equal to `active_salt` and
-    /// changes at each reset, so that recovery can reject stale batches that lie after the reset in the file.
+    /// changes whenever the log is reopened or restarts at another index, so that recovery can reject stale batches
+    /// further on in the file.
     pub(super) salt: u64,
-    /// Offset in the segment at which the buffer will be written.
+    /// The offset in the active segment at which `buffer` will be written.
     pub(super) offset: u64,
     /// The checksum of the last batch's header. The next batch stores it, which lets recovery verify their order.
     pub(super) chain: u32,
-    /// Index of the next record, in the order of the queue.
+    /// The index that the next record written will have. Operations that are still queued are not reflected.
     pub(super) next_index: u64,
     /// The end of the synced data. Every batch stores the current value in its header, as its sync marker.
     pub(super) synced: Position,
     pub(super) committed: Option<u64>,
-    /// True if something was written that no marker covers yet.
+    /// True if no batch on disk records yet that the last write was synced, so that an idle writer should append a sync
+    /// marker.
     pub(super) marker_due: bool,
     pub(super) buffer: Vec<u8>,
     batch: Option<OpenBatch>,
     changes: Vec<IndexChange>,
     last_entry: Option<Position>,
-    /// True if the next batch with an appended record needs an index entry, however near the previous entry is.
+    /// True if the next batch with an appended record must get an entry in the sparse index, however close the previous
+    /// entry is.
     pub(super) force_entry: bool,
     group: VecDeque<Op>,
     waiting: Vec<Done>,
@@ -83,12 +88,12 @@ pub struct LogWriter {
     pub(super) spare_asked: bool,
     /// True while a spare file is being created.
     pub(super) spare_is_made: bool,
-    /// True if the writer runs on a thread of its own. Only then may it spawn helper threads.
+    /// True if the writer runs on a dedicated thread. Only then may the writer spawn helper threads.
     pub(super) has_thread: bool,
     pub(super) failed: bool,
 }
 
-/// State from which a writer continues, after recovery or in a new log.
+/// The position and checksum state from which a writer continues, after recovery or in a new log.
 pub(super) struct Resume {
     pub active: Arc<Segment>,
     pub active_salt: u64,
@@ -150,7 +155,7 @@ impl LogWriter {
         }
     }
 
-    /// Time to wait for work before [`LogWriter::write_marker`] is called.
+    /// Returns how long the writer's driver should wait for work before calling [`LogWriter::write_marker`].
     pub fn idle_marker_after(&self) -> Duration {
         self.options.idle_marker_after
     }
@@ -170,7 +175,8 @@ impl LogWriter {
         }
     }
 
-    /// Takes the next group from the queue. Returns [`Step::Worked`] if there is one.
+    /// Takes the next group of operations from the queue. Returns [`WriterStep::Worked`] if there is anything to
+    /// execute.
     pub(super) fn begin_step(&mut self) -> Step {
         if self.failed {
             return Step::Failed;
@@ -214,7 +220,8 @@ impl LogWriter {
         self.end_step(written)
     }
 
-    /// Writes and syncs a block of zeros where the next batch will be, which leaves the log as it is.
+    /// Tests the disk by writing and syncing a block of zeros at the position of the next batch. The log's contents do
+    /// not change.
     pub(super) fn probe(&mut self) -> Step {
         let file = &self.active.file;
         let name = &self.active.name;
@@ -244,6 +251,7 @@ impl LogWriter {
         [self.shared.syncs(), self.meta.meta.generation, self.probes]
     }
 
+    /// Moves up to about `group_bytes_max` of queued operations into `self.group`. Returns true if the log is closed.
     fn take_group(&mut self) -> bool {
         let mut state = self.shared.lock();
         let mut bytes = 0;
@@ -256,7 +264,8 @@ impl LogWriter {
         state.closed
     }
 
-    /// Executes the group. Its last records stay in the buffer.
+    /// Executes the current group of operations. The last records remain in the write buffer, and the caller must write
+    /// and sync them.
     pub(super) fn execute(&mut self) -> Result<(), LogError> {
         while let Some(op) = self.group.pop_front() {
             match op {
@@ -285,8 +294,8 @@ impl LogWriter {
                 Op::RemoveSpares => self.remove_spares(1)?,
                 Op::Seal => self.seal()?,
                 Op::RemoveSealed => {
-                    // A purge never removes the active segment. If a seal has ended that segment since, repeating the
-                    // last purge removes it, provided that all its records are purged.
+                    // A purge never removes the active segment. If a seal has since started a new segment, repeating
+                    // the last purge removes the formerly active segment, provided that all of its records are purged.
                     if let Some(point) = self.meta.meta.purge {
                         self.purge(point, false)?;
                     }
@@ -334,9 +343,10 @@ impl LogWriter {
     fn purge(&mut self, point: PurgePoint, jumps: bool) -> Result<(), LogError> {
         self.write_out()?;
         if jumps {
-            // The purge point must be durable before the jump. For example, the log ends at 20 and is purged through
+            // The purge point must be durable before the jump, the batch that restarts the log after the purge point.
+            // For example, the log ends at 20 and is purged through
             // 100. If a crash kept only the jump, the log would begin at 101 with no record of that purge. If a crash
-            // keeps only the purge point, recovery repeats the jump.
+            //      keeps only the purge point, recovery repeats the jump.
             self.meta.update(|meta| meta.purge = Some(point))?;
             self.jump(point.index + 1)?;
             self.write_out()?;
@@ -359,7 +369,8 @@ impl LogWriter {
         self.recycle()
     }
 
-    /// Drops all records and goes on at `next_index`, under a new salt.
+    /// Adds a batch that discards all records and restarts the log at `next_index`. The batch switches to a new salt,
+    /// which invalidates stale data further on in the file.
     pub(super) fn jump(&mut self, next_index: u64) -> Result<(), LogError> {
         self.end_batch();
         self.ensure_capacity(0)?;
@@ -370,7 +381,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Chooses a new salt, and adds an empty batch with `flags` to the buffer to record the change.
+    /// Switches to a new random salt, which invalidates stale batches further on in the file. The switch is recorded by
+    /// adding an empty batch with `flags` to the buffer.
     pub(super) fn reset(&mut self, flags: u32) -> Result<(), LogError> {
         self.ensure_capacity(0)?;
         self.salt = (self.options.salt)();
@@ -411,8 +423,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Makes sure that a batch with `bytes` of records fits into the segment, and begins the next segment if it does
-    /// not.
+    /// Rolls over to a new segment unless a batch with `bytes` of records fits into the active segment.
     fn ensure_capacity(&mut self, bytes: usize) -> Result<(), LogError> {
         let needed = blocks((BATCH_HEADER_BYTES + bytes) as u64);
         if self.offset + self.buffer.len() as u64 + needed > self.active.length {
@@ -461,7 +472,8 @@ impl LogWriter {
             return;
         };
         // The index is sparse: a batch gets an entry if it is in another segment than the last entry or far enough from
-        // it. An entry is also forced after a truncation or a jump, so that readers skip the discarded records.
+        // it. An entry is also forced after a truncation or a restart of the log at another index, so that readers skip
+        // the discarded records.
         let far = self.last_entry.is_none_or(|last| {
             last.segment != position.segment
                 || position.offset - last.offset >= self.options.index_step_bytes
@@ -476,7 +488,7 @@ impl LogWriter {
         }
     }
 
-    /// Writes and syncs the buffer, and publishes the result; those who wait are notified later.
+    /// Writes and syncs the buffer, and publishes the result to readers. Does not run the completion callbacks.
     pub(super) fn write_out(&mut self) -> Result<(), LogError> {
         self.write_buffer()?;
         self.sync_buffer()
@@ -543,7 +555,8 @@ impl LogWriter {
         }
     }
 
-    /// Records the failure, notifies everybody once, and accepts no more work.
+    /// Marks the log as failed, so that later operations are refused, and passes the error to the callback of every
+    /// pending operation.
     pub(super) fn fail(&mut self, error: LogError) -> Step {
         tracing::error!(%error, "the log cannot be written any more; the node must stop");
         self.failed = true;

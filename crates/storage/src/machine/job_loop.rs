@@ -1,9 +1,12 @@
 //! The loop that runs on the machine thread and owns the state.
 //!
-//! An apply batch changes the state in memory, is written to the store, is shown to the observer, and only then is
-//! answered, so whoever gets a reply can already read its rows. The rest of the state is saved much less often: that
-//! blocks the loop, and most messages are delivered before they would cost a row. To keep the pause short, most rows
-//! are saved ahead of it, in parts, while the queue is empty.
+//! Each batch of entries is applied in memory, written to the store, shown to the observer, and only then answered, so
+//! a caller that gets a reply can already read the new rows. That write covers only the rows that are read from the
+//! store, such as payloads.
+//!
+//! The rows of the in-memory state are *saved* to the store much less often, because a save blocks the loop, and
+//! because most messages are delivered before their rows would ever be written. To keep the pause short, most rows are
+//! saved incrementally beforehand, while the queue is empty.
 
 use super::requested_hash::HashWaiter;
 use super::{ApplyBatch, MachineOptions, Observer, Step, View};
@@ -23,23 +26,24 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tracing::field;
 
-/// Bytes of applied entries after which the state is handed over to the store: at its next start a node replays little
-/// more than this.
+/// The total size of applied entries after which the in-memory state is saved to the store. This roughly bounds how
+/// much of the log a node replays after a crash.
 const UNSAVED_BYTES_MAX: usize = 256 << 20;
-/// The same for their commands, which may be short and each change another message: handing over so many takes some
-/// seconds in all.
+/// The number of applied commands after which the in-memory state is saved to the store. The byte limit alone is not
+/// enough, because short commands can each change a different message. Saving this many changes takes a few seconds in
+/// total.
 const UNSAVED_COMMANDS_MAX: usize = 2_000_000;
-/// Most changes for which capacity is kept between batches: some 4 MiB.
+/// The maximum capacity that the mutation buffer retains between apply batches, about 4 MiB.
 const MUTATIONS_KEPT: usize = 1 << 15;
 
-/// A committed entry and, on the leader, the channel for its reply.
+/// A committed log entry and, on the leader, the channel for replying to the proposer.
 pub(crate) type Committed = (Entry, Option<ApplyResponder<TypeConfig>>);
 
 pub(crate) type Query = Box<dyn FnOnce(View<'_>) + Send>;
 
 type Answer<T> = oneshot::Sender<Result<T, StoreError>>;
 
-/// A job for the loop.
+/// A request to the machine thread.
 pub(crate) enum Job<E> {
     Apply(Vec<Committed>, Answer<()>),
     Install(Box<Adopted>, Answer<ReplacedStore>),
@@ -52,7 +56,7 @@ pub(crate) enum Job<E> {
     Stop(Answer<()>),
 }
 
-/// The loop that owns the state: plain synchronous steps, driven by a thread or, in a simulation, by a task.
+/// The loop that owns the state and handles jobs synchronously. Driven by a thread or, in a simulation, by a task.
 pub struct MachineLoop<O: Observer> {
     state: State,
     store: StateStore,
@@ -60,21 +64,25 @@ pub struct MachineLoop<O: Observer> {
     queue: UnboundedReceiver<Job<O::Event>>,
     applied: Applied,
     options: MachineOptions,
-    /// Bytes of the entries applied since the state was last handed over to the store.
+    /// The total size of the entries applied since the in-memory state was last saved to the store.
     unsaved_bytes: usize,
-    /// Commands in them.
+    /// The number of commands applied since the in-memory state was last saved to the store.
     unsaved_commands: usize,
-    /// How much is unsaved, as a percentage of what may be.
+    /// The amount of unsaved work as a percentage of the limit. This is the highest of three measures: write buffer
+    /// size, entry bytes and command count.
     unsaved: usize,
-    /// The percentage at which the state is handed over next.
+    /// The value of `unsaved_percent` at which the in-memory state is next saved to the store.
     saved_at: usize,
-    /// Number of interfaces of which the changes are still to be handed over ahead of that; `None` before it begins.
+    /// The number of changed interfaces that the incremental save in progress has yet to write, or `None` if no
+    /// incremental save has started.
     ahead: Option<usize>,
-    /// Waits for the next entry that requests a hash.
+    /// The subscriber that is waiting for the next log entry with a `HashState` command.
     hash_waiter: Option<HashWaiter>,
-    /// The same once that entry is applied: the apply batch ends there.
+    /// The subscriber whose `HashState` command has just been applied. While this is set, the apply batch stops, so
+    /// that the hash is taken at exactly that entry.
     hash_due: Option<HashWaiter>,
-    /// Kept to reuse its allocation, like the two below.
+    /// The replies of the current apply batch. Like `mutations` and `effects`, this buffer is a field only to reuse the
+    /// allocation.
     replies: Vec<(Option<ApplyResponder<TypeConfig>>, EntryReply)>,
     mutations: Vec<Mutation>,
     effects: Vec<Effect>,
@@ -119,8 +127,8 @@ impl<O: Observer> MachineLoop<O> {
         Ok(machine)
     }
 
-    /// Runs the loop on a thread of its own until [`MachineHandle::stop`](crate::MachineHandle::stop) is called, or
-    /// until nobody can send jobs any more.
+    /// Runs the loop on a dedicated thread until [`MachineHandle::stop`](crate::MachineHandle::stop) is called or all
+    /// senders of jobs are dropped.
     ///
     /// # Errors
     /// If the system can't start a thread.
@@ -138,7 +146,7 @@ impl<O: Observer> MachineLoop<O> {
             })
     }
 
-    /// Runs the loop as a task: for simulations, whose threads are not deterministic.
+    /// Runs the loop as an async task. Simulations use this, because thread scheduling is not deterministic.
     pub async fn run(mut self) {
         while let Some(job) = self.queue.recv().await {
             if !self.burst(job) {
@@ -148,7 +156,7 @@ impl<O: Observer> MachineLoop<O> {
         self.end();
     }
 
-    /// Handles `job` and everything in the queue. Returns false if the loop has to end.
+    /// Handles `job`, drains the queue, and then does the idle work. Returns false if the loop must exit.
     fn burst(&mut self, job: Job<O::Event>) -> bool {
         let mut next = Some(job);
         while let Some(job) = next {
@@ -162,7 +170,7 @@ impl<O: Observer> MachineLoop<O> {
         self.observer.idle(view);
         self.took(Step::Idle, began);
         if self.unsaved * 10 >= self.saved_at * 9 {
-            // The store reports a failure itself.
+            // The error can be ignored, because the store reports failures through its own callback.
             let _ = self.save_when_idle();
         }
         true
@@ -174,7 +182,7 @@ impl<O: Observer> MachineLoop<O> {
         }
     }
 
-    /// Handles one job. Returns false if the loop has to end.
+    /// Handles one job. Returns false if the loop must exit.
     fn step(&mut self, job: Job<O::Event>) -> bool {
         let began = Instant::now();
         match job {
@@ -218,14 +226,15 @@ impl<O: Observer> MachineLoop<O> {
         true
     }
 
-    /// Does the work of a clean shutdown after all senders are gone.
+    /// Saves and flushes the state for a clean shutdown, after all senders of jobs have been dropped.
     fn end(&mut self) {
         if let Err(error) = self.flush() {
             tracing::warn!(%error, "the state was not flushed; the next start replays more of the log");
         }
     }
 
-    /// Applies entries in one batch, unless the state is to be hashed after one of them.
+    /// Applies `entries` as one batch. If an entry requests a state hash, the batch is split after that entry so that
+    /// the hash can be started there.
     fn apply(&mut self, entries: Vec<Committed>) -> Result<(), StoreError> {
         let mut entries = entries.into_iter();
         while entries.len() > 0 {
@@ -239,8 +248,8 @@ impl<O: Observer> MachineLoop<O> {
         Ok(())
     }
 
-    /// Applies a batch of entries: all of it in memory, then one write to the store, then the observer, then the
-    /// replies. Leaves the entries behind one at which a hash is due.
+    /// Applies a batch of entries in memory, writes the changes to the store, notifies the observer, and then sends the
+    /// replies. Stops after an entry that requests a state hash, leaving the rest in `entries`.
     fn apply_batch(&mut self, entries: &mut vec::IntoIter<Committed>) -> Result<(), StoreError> {
         let left = entries.as_slice();
         let (Some((first, _)), Some((last, _))) = (left.first(), left.last()) else {
@@ -255,7 +264,7 @@ impl<O: Observer> MachineLoop<O> {
             commands = field::Empty,
         );
         let _entered = span.enter();
-        // The state in memory can't be rolled back, so it must not advance when the store no longer does.
+        // Apply nothing if the store has already failed, because the in-memory state can't be rolled back.
         self.store.checked(|| Ok(()))?;
         let store = self.store.clone();
         let mut effects = std::mem::take(&mut self.effects);
@@ -293,7 +302,8 @@ impl<O: Observer> MachineLoop<O> {
             .max(self.unsaved_bytes * 100 / UNSAVED_BYTES_MAX)
             .max(self.unsaved_commands * 100 / UNSAVED_COMMANDS_MAX);
         let most = match self.ahead {
-            // What is handed over ahead takes space, too, and must not have all the rest follow at once.
+            // An incremental save also fills the write buffer. Double the threshold, so that those rows do not trigger
+            // a blocking save of everything else.
             Some(_) => 2 * self.saved_at,
             None => self.saved_at,
         };
@@ -318,11 +328,12 @@ impl<O: Observer> MachineLoop<O> {
         Ok(())
     }
 
-    /// Frees the memory of large deleted interfaces on another thread: millions of messages take too long for this one.
+    /// Drops large deleted interfaces on another thread, because freeing millions of messages would stall the machine
+    /// thread.
     fn drop_deleted(&mut self) {
         let deleted = self.state.take_deleted();
         if !deleted.is_empty() && self.store.driver() == crate::Driver::Threads {
-            // If no thread can be started they are dropped here.
+            // If the thread can't be started, the interfaces are dropped on this thread.
             let _ = std::thread::Builder::new()
                 .name("ordo-drop".to_owned())
                 .spawn(move || drop(deleted));
@@ -355,7 +366,8 @@ impl<O: Observer> MachineLoop<O> {
                 let replies =
                     self.state
                         .apply_with(&self.store, self.options.rules, index, entry, effects);
-                // Audit rows expire with any entry.
+                // Any entry can expire audit rows, so an entry with only hash requests still counts as a change if the
+                // audit log's anchor moved.
                 if has_changes || self.state.audit().anchor() != anchor {
                     self.store.changed_at(index);
                 }
@@ -368,7 +380,8 @@ impl<O: Observer> MachineLoop<O> {
         for command in commands {
             match (command, &self.hash_waiter) {
                 (Command::HashState(request), Some(waiter)) if request.is_announcement => {
-                    // If the channel is full, the waiter has yet to see an earlier announcement.
+                    // A full channel means that an earlier announcement is still pending, so this announcement can be
+                    // dropped.
                     let _ = waiter.announced.try_send(());
                 }
                 (Command::HashState(_), Some(_)) => self.hash_due = self.hash_waiter.take(),
@@ -377,7 +390,7 @@ impl<O: Observer> MachineLoop<O> {
         }
     }
 
-    /// Refuses a gap: skipping an entry would make this replica differ from the others for good.
+    /// Checks that `index` directly follows `previous`. Skipping an entry would make this replica diverge permanently.
     fn check_order(&self, previous: Option<u64>, index: u64) -> Result<(), StoreError> {
         match previous.map(|previous| previous + 1) {
             Some(expected)
@@ -402,8 +415,9 @@ impl<O: Observer> MachineLoop<O> {
         })
     }
 
-    /// Replaces the state by a snapshot's, and returns the old store. Memory need not hold two states, so the old one is
-    /// dropped first: other jobs wait meanwhile, and after an error there is no state.
+    /// Replaces the state with a snapshot's state, and returns the old store. The old state is dropped first, so that
+    /// memory never has to hold both. Other jobs wait meanwhile, and after an error the machine is left without a
+    /// state.
     fn install(&mut self, snapshot: Adopted) -> Result<ReplacedStore, StoreError> {
         self.state = State::default();
         (self.options.release_memory)();
@@ -421,7 +435,8 @@ impl<O: Observer> MachineLoop<O> {
         Ok(())
     }
 
-    /// Hands the state over soon before that has to be done, in parts, while nobody waits for the machine.
+    /// Runs one step of an incremental save, and completes the save after the last step. Called when the job queue is
+    /// empty and a save is almost due.
     fn save_when_idle(&mut self) -> Result<(), StoreError> {
         let began = Instant::now();
         if !self.save_ahead()? {
@@ -431,16 +446,17 @@ impl<O: Observer> MachineLoop<O> {
         Ok(())
     }
 
-    /// Hands a part of what is only in memory over to the store, ahead of [`Self::save`], for which everybody waits:
-    /// only what changes again is left for that. Returns false once everything that had changed at the first call has
-    /// had its turn.
+    /// Writes some of the in-memory state's unsaved changes to the store, so that the blocking [`Self::save`] only has
+    /// to write rows that change again. Returns false once all interfaces that had changes at the first call have been
+    /// visited.
     fn save_ahead(&mut self) -> Result<bool, StoreError> {
         let left = self.ahead.get_or_insert(self.state.changed());
         self.store.save_ahead(&mut self.state, left)?;
         Ok(*left > 0)
     }
 
-    /// Hands what is only in memory over to the store, which can then be flushed as it is now.
+    /// Writes all of the in-memory state's unsaved changes to the store, which can then be flushed at the current
+    /// applied index.
     fn save(&mut self) -> Result<(), StoreError> {
         self.ahead = None;
         self.store.checked(|| Ok(()))?;
@@ -454,7 +470,8 @@ impl<O: Observer> MachineLoop<O> {
         self.store.save(&mut self.state)
     }
 
-    /// The same because enough has gathered. Only the first table after a start or a snapshot ends early.
+    /// Saves the in-memory state because the unsaved changes have reached the threshold, and resets the threshold to
+    /// 100%. The lower, per-node threshold applies only to the first save after a start or a snapshot.
     fn save_full_table(&mut self) -> Result<(), StoreError> {
         self.save()?;
         self.saved_at = 100;
@@ -491,7 +508,7 @@ impl<O: Observer> MachineLoop<O> {
     }
 }
 
-/// Reports a panic on the machine thread, which nobody would notice otherwise.
+/// A guard that reports a panic on the machine thread as a store failure. The panic would otherwise go unnoticed.
 struct OnPanic(StateStore);
 
 impl Drop for OnPanic {

@@ -1,8 +1,8 @@
 //! Implements openraft's state machine by sending jobs to the machine thread.
 //!
-//! openraft calls it from an async task, which must not block. Entries that are ready together form one batch, and the
-//! next batch is queued while one is applied, so that the thread does not wait. Snapshots are built and verified on
-//! other threads, so that the machine thread keeps answering queries.
+//! openraft calls the state machine from an async task, which must not block. Entries that are ready together form one
+//! batch, and the next batch is queued while one is applied, so that the thread does not wait. Snapshots are built and
+//! verified on other threads, so that the machine thread keeps answering queries.
 
 use super::job_loop::{Committed, Job};
 use super::{Machine, MachineHandle};
@@ -21,7 +21,8 @@ use std::io;
 use std::path::Path;
 use tokio::sync::oneshot;
 
-/// Most apply batches on their way to the machine thread: the one being applied, and the next, so that it never waits.
+/// The maximum number of apply batches in flight to the machine thread: one being applied and one queued, so that the
+/// thread never waits for input.
 const BATCHES_IN_FLIGHT_MAX: usize = 2;
 
 impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
@@ -87,12 +88,11 @@ impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
 }
 
 impl<E: Send + 'static> Machine<E> {
-    /// Replaces the state by the snapshot in `directory`, whose files were just written, synced and found to have the
-    /// lengths and checksums in `verified`. They are not read for that again. The caller removes the directory
-    /// afterwards.
+    /// Replaces the state with the snapshot in `directory`. `verified` lists files that the caller has just written,
+    /// synced and checked, so their checksums are not computed again. The caller removes the directory afterwards.
     ///
     /// # Errors
-    /// If the snapshot is damaged, or the disk refuses.
+    /// If the snapshot is corrupt or an I/O operation fails.
     pub async fn install_verified(
         &mut self,
         directory: &Path,
@@ -110,7 +110,8 @@ impl<E: Send + 'static> Machine<E> {
         snapshot: SnapshotDirectory,
         verified: Vec<SnapshotFile>,
     ) -> Result<(), io::Error> {
-        // No entry is applied meanwhile, but the machine thread answers queries while the files are verified.
+        // Verify the files on another thread. No entries are applied meanwhile, but the machine thread keeps answering
+        // queries.
         let store = self.store.clone();
         let adopt = move || store.adopt(meta, &snapshot, &verified);
         pause(self.options.install_time / 2).await;
@@ -133,7 +134,7 @@ impl<E: Send + 'static> Machine<E> {
             .await?)
     }
 
-    /// Gathers an apply batch from the entries that the stream has ready, without waiting for more.
+    /// Collects an apply batch from `first` and the entries that the stream has ready, without waiting for more.
     fn gather<Strm>(
         &self,
         first: Committed,
@@ -156,7 +157,7 @@ impl<E: Send + 'static> Machine<E> {
     }
 }
 
-/// Builds a snapshot on a thread of its own, while entries go on being applied.
+/// Builds a snapshot on a separate thread while apply continues.
 #[derive(Debug)]
 pub struct Builder<E> {
     machine: MachineHandle<E>,

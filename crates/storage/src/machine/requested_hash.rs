@@ -1,24 +1,27 @@
-//! The hash of the state as of an entry with [`HashState`](ordo_core::HashState).
+//! Delivers the hash of the state as of a log entry with a [`HashState`](ordo_core::HashState) command.
 //!
-//! The machine ignores such entries unless somebody waits for a hash, so that caller decides how often the state is read.
+//! The machine thread ignores such entries unless a caller has subscribed to the next hash, so the subscriber controls
+//! how often the state is scanned.
 
 use crate::error::StoreError;
 use crate::store::hash::StateHash;
 use tokio::sync::{mpsc, oneshot};
 
-/// The next hash that the log requests. Dropping this cancels it.
+/// A subscription to the next state hash that a log entry requests. Dropping the subscription cancels the hash.
 #[derive(Debug)]
 pub struct RequestedHash {
-    /// Signaled when a request is about to follow. Call [`MachineHandle::save`](crate::MachineHandle::save) then: whatever
-    /// is unsaved at the request is saved in one step, during which nothing is applied.
+    /// Signaled when a log entry announces an upcoming hash request. The subscriber should then call
+    /// [`MachineHandle::save`](crate::MachineHandle::save), because changes that are still unsaved at the request are
+    /// saved in one step that blocks apply.
     pub announced: mpsc::Receiver<()>,
-    /// Signaled when the request is applied. From then on the scan keeps the state's table files on the disk.
+    /// Signaled when the hash request is applied and the scan starts. Until the scan ends, the table files that it
+    /// reads can't be deleted.
     pub begun: oneshot::Receiver<()>,
-    /// The result.
+    /// Receives the hash, or the error that ended the scan.
     pub hash: oneshot::Receiver<Result<StateHash, StoreError>>,
 }
 
-/// The machine's side of a [`RequestedHash`].
+/// The sending halves of a [`RequestedHash`]'s channels, held by the machine thread.
 pub(crate) struct HashWaiter {
     pub(super) announced: mpsc::Sender<()>,
     pub(super) begun: oneshot::Sender<()>,

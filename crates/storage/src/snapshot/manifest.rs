@@ -1,8 +1,9 @@
-//! A snapshot's manifest: the log index that it covers, and its files with their lengths and checksums.
+//! A snapshot's manifest: the log index that the snapshot covers, and the snapshot's files with their lengths and
+//! checksums.
 //!
-//! With it a node can verify a snapshot before it replaces its state, and can determine which files of a transfer it
-//! already has. A manifest may come from a peer or a backup, so its file names are checked before they are used as
-//! paths.
+//! The manifest lets a node verify a snapshot before replacing the state, and determine which files of a transfer are
+//! already present. A manifest may come from a peer or a backup, so the file names are validated before they are used
+//! as paths.
 
 use super::progress::Progress;
 use crate::error::StoreError;
@@ -16,33 +17,34 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// The manifest's file name. RocksDB's own begins with `MANIFEST-`.
+/// The file name of a snapshot's manifest, which can't collide with RocksDB's `MANIFEST-` files.
 pub(crate) const MANIFEST: &str = "MANIFEST.ordo";
-/// Greatest length of a manifest in bytes: enough for some 100,000 files.
+/// The maximum length of a manifest in bytes, which is enough for about 100,000 files.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 8 << 20;
 const CHECKSUM_BYTES: usize = 4;
 const READ_BYTES: usize = 1 << 20;
 
-/// A file of a snapshot.
+/// The description of one file in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotFile {
-    /// Its name. A snapshot's directory has no subdirectories.
+    /// The file's name, without a path. A snapshot has no subdirectories.
     pub name: String,
-    /// Its length in bytes.
+    /// The file's length in bytes.
     pub bytes: u64,
-    /// CRC-32C of its contents.
+    /// The CRC-32C of the file's contents.
     pub crc32c: u32,
 }
 
-/// Contents of a manifest: the covered log index, and the files without the manifest itself.
+/// A snapshot's manifest: the last log id and membership that the snapshot covers, and all files except the manifest
+/// itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Manifest {
     pub(crate) meta: SnapshotMeta,
     pub(crate) files: Vec<SnapshotFile>,
 }
 
-/// The stored and transmitted form, which is permanent: a version byte, these fields, and the CRC-32C of both in
-/// little-endian.
+/// The serialized form of a manifest, on disk and in transfers, which must never change: a version byte, these fields,
+/// and the little-endian CRC-32C of both.
 #[derive(Serialize, Deserialize)]
 struct ManifestRow {
     last_log_id: Option<LogIdRow>,
@@ -51,9 +53,11 @@ struct ManifestRow {
 }
 
 impl Manifest {
-    /// Describes the checkpoint in `directory`, which must contain nothing else. Files that it shares with `known`, as
-    /// hard links, are not read again: a table file never changes, and if its bytes have rotted since, the old checksum
-    /// will show it.
+    /// Builds the manifest for the checkpoint in `directory`, which must contain no other files.
+    ///
+    /// `known` is the directory and manifest of an earlier snapshot. Files that are hard-linked with that snapshot keep
+    /// their old checksums and are not read. Table files are immutable, so the old checksum will also expose any
+    /// corruption that has occurred since.
     pub(crate) fn describe(
         directory: &Path,
         names: &[String],
@@ -125,7 +129,7 @@ impl Manifest {
         })
     }
 
-    /// Writes the manifest into `directory`, durably.
+    /// Writes the manifest into `directory`, and syncs the file.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StoreError> {
         let path = directory.join(MANIFEST);
         let bytes = self.encode();
@@ -149,7 +153,7 @@ impl Manifest {
         Self::decode(&bytes).map_err(|what| StoreError::snapshot(directory, what))
     }
 
-    /// Compares every file in `directory` with the manifest.
+    /// Verifies that every file in the manifest exists in `directory` with the listed length and checksum.
     pub(crate) fn verify(&self, directory: &Path, progress: &Progress) -> Result<(), StoreError> {
         for file in &self.files {
             let path = directory.join(&file.name);
@@ -174,17 +178,17 @@ impl Manifest {
         Ok(())
     }
 
-    /// The last log index that the snapshot covers; 0 for none.
+    /// Returns the last log index that the snapshot covers, or 0 if the snapshot covers no entry.
     pub(crate) fn index(&self) -> u64 {
         self.meta.last_log_id.map_or(0, |log_id| log_id.index)
     }
 
-    /// Returns true if the manifest lists this very file, with the same name, length and checksum.
+    /// Returns true if the manifest lists a file with the same name, length and checksum as `file`.
     pub(crate) fn has(&self, file: &SnapshotFile) -> bool {
         self.files.contains(file)
     }
 
-    /// Returns true if both list the same table files.
+    /// Returns true if this manifest and `other` list the same table files.
     pub(crate) fn has_tables_of(&self, other: &Self) -> bool {
         let table = |file: &&SnapshotFile| is_table(Path::new(&file.name));
         let tables = self.files.iter().filter(table);
@@ -196,7 +200,7 @@ impl Manifest {
     }
 }
 
-/// Returns true if `name` is a plain file name, and not the manifest's.
+/// Returns true if `name` is safe to use as a snapshot's file: not a path, and not the name of the manifest.
 fn is_plain(name: &str) -> bool {
     !name.is_empty()
         && name != "."
@@ -212,7 +216,7 @@ fn same_file(a: &Path, b: &Path) -> bool {
     a.ino() == b.ino() && a.dev() == b.dev() && a.len() == b.len()
 }
 
-/// A file's length and CRC-32C.
+/// Reads a file and returns its length and CRC-32C. The bytes read are added to `progress`.
 pub(crate) fn checksum(path: &Path, progress: &Progress) -> Result<(u64, u32), StoreError> {
     let read = || -> io::Result<(u64, u32)> {
         let mut file = File::open(path)?;

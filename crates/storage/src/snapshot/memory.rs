@@ -1,8 +1,7 @@
-//! Estimates the memory that a snapshot's state takes, by counting its rows.
+//! Estimates how much memory a snapshot's state needs, by counting the rows.
 //!
-//! Once consensus has accepted a snapshot, the node installs it at every start, so one that does not fit must be
-//! refused before that. Loading it to find out would need the very memory that may be missing. The estimate is a lower
-//! bound.
+//! Once consensus has accepted a snapshot, the node tries to install it at every start, so a snapshot that does not fit
+//! must be refused earlier. A trial load would need the very memory that may be missing. The estimate is a lower bound.
 
 use super::progress::Progress;
 use crate::error::StoreError;
@@ -10,18 +9,18 @@ use crate::store::engine::Engine;
 use crate::store::load::StateRows;
 use ordo_core::{Key, Slot};
 
-/// A message's entry in the index of ids, in bytes.
+/// The memory for one message's entry in the index of message ids, in bytes.
 const INDEX_BYTES: u64 = 9;
-/// A finished message that is known for deduplication.
+/// The memory for one finished message that is remembered for deduplication, in bytes.
 const KNOWN_BYTES: u64 = 33;
-/// The summary of a dead letter, with its entry in the index of ids.
+/// The memory for one dead letter's summary and its entry in the index of message ids, in bytes.
 const DEAD_LETTER_BYTES: u64 = 80;
-/// An interface without messages.
+/// The memory for an interface without messages, in bytes.
 const INTERFACE_BYTES: u64 = 512;
-/// Any other row that is loaded.
+/// The memory assumed for a loaded row of a kind that has no specific estimate, in bytes.
 const ROW_BYTES: u64 = 32;
 
-/// Bytes that the state in `engine` takes at least once it is loaded.
+/// Returns a lower bound for the memory, in bytes, that the state in `engine` occupies once loaded.
 pub(super) fn state_bytes(
     engine: &dyn Engine,
     name: String,

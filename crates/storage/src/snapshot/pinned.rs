@@ -1,8 +1,8 @@
-//! Snapshots for backups.
+//! Pinned snapshots, which backups read.
 //!
-//! Each is a checkpoint in a directory of its own, `snapshots/pinned-N`, whose hard links keep the table files for as
-//! long as the backup reads them. Consensus does not know of it, so it delays neither the next snapshot nor a purge of
-//! the log.
+//! Each is a RocksDB checkpoint in a separate directory, `snapshots/pinned-N`, whose hard links retain the table files
+//! for as long as the backup reads them. Consensus does not know about pinned snapshots, so they delay neither the next
+//! Raft snapshot nor a purge of the log.
 
 use super::SnapshotStore;
 use super::manifest::{MANIFEST, Manifest, SnapshotFile};
@@ -22,21 +22,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// Beginning of the directories' names.
+/// The prefix of the directory names of pinned snapshots.
 pub(crate) const PINNED: &str = "pinned-";
-/// Niceness of the thread that computes the checksums.
+/// The niceness of the thread that computes a pinned snapshot's checksums.
 const NICENESS: i32 = 10;
 
-/// The pinned snapshots of a store.
+/// The registry of the snapshots that a store has pinned for backups.
 #[derive(Debug, Default)]
 pub(crate) struct Pins {
     next_number: AtomicU64,
-    /// Directories of those that are complete and were not released.
+    /// The directories of the pinned snapshots that are complete and have not been released.
     held: Mutex<BTreeSet<PathBuf>>,
 }
 
-/// The state at one applied index, as files. They are removed when this is dropped, or by
-/// [`StateStore::release_pinned`].
+/// A snapshot of the state at one applied index, pinned for a backup. The files are deleted when this value is dropped,
+/// or earlier by [`StateStore::release_pinned`].
 #[derive(Debug)]
 pub struct PinnedSnapshot {
     pins: Arc<Pins>,
@@ -47,23 +47,24 @@ pub struct PinnedSnapshot {
 }
 
 impl PinnedSnapshot {
-    /// The last entry that the state includes.
+    /// Returns the id of the last log entry that the snapshot covers.
     #[must_use]
     pub const fn last_log_id(&self) -> Option<LogId> {
         self.last_log_id
     }
 
-    /// All files. The manifest is the last.
+    /// Returns all of the snapshot's files, with the manifest last.
     #[must_use]
     pub fn files(&self) -> &[SnapshotFile] {
         &self.files
     }
 
-    /// Reads at most `bytes_max` bytes of one of [`Self::files`]; none at its end. Blocks while the disk does. No file
-    /// stays open, so a reader that stalls keeps no disk space after a release.
+    /// Reads up to `bytes_max` bytes at `offset` from one of [`Self::files`], with blocking I/O. The result is empty at
+    /// the end of the file. No file stays open between calls, so a stalled reader holds no disk space once the snapshot
+    /// is released.
     ///
     /// # Errors
-    /// [`StoreError::Released`], or a disk that refuses.
+    /// [`StoreError::Released`] if the snapshot was deleted to free disk space, or an I/O error.
     pub fn read(
         &self,
         file: &SnapshotFile,
@@ -84,7 +85,8 @@ impl PinnedSnapshot {
 impl Drop for PinnedSnapshot {
     fn drop(&mut self) {
         lock(&self.pins.held).remove(&self.path);
-        // Removing the last link to a large file takes long, and this may be an async thread.
+        // Delete the files on another thread. Unlinking a large file is slow, and this may be a thread of the async
+        // runtime.
         let path = self.path.clone();
         let remover = thread::Builder::new().name("ordo-unpin".to_owned());
         if self.driver == Driver::Tasks || remover.spawn(move || remove(&path)).is_err() {
@@ -100,10 +102,10 @@ fn remove(path: &Path) {
 }
 
 impl StateStore {
-    /// Flushes what was [saved](crate::MachineHandle::save), and pins a snapshot of it.
+    /// Flushes the state as last [saved](crate::MachineHandle::save), and pins a snapshot of that state for a backup.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub async fn pin_snapshot(&self) -> Result<PinnedSnapshot, StoreError> {
         let store = self.clone();
         let pin = move || {
@@ -113,8 +115,8 @@ impl StateStore {
         self.backend().run_blocking("ordo-pin", pin).await
     }
 
-    /// Removes all pinned snapshots to free their disk space, and returns their number. Their readers fail. Blocks while
-    /// the disk does.
+    /// Deletes all snapshots that are pinned for backups to free their disk space, and returns how many there were.
+    /// Their readers then fail. Does blocking I/O.
     #[must_use]
     pub fn release_pinned(&self) -> usize {
         let held = std::mem::take(&mut *lock(&self.snapshots().pins.held));
@@ -129,7 +131,7 @@ impl SnapshotStore {
         checkpoint: impl FnOnce(&Path) -> Result<(), StoreError>,
     ) -> Result<PinnedSnapshot, StoreError> {
         let number = self.pins.next_number.fetch_add(1, Ordering::Relaxed);
-        // From here on an error removes the directory.
+        // Create the guard first, so that dropping it deletes the directory if a later step fails.
         let mut pinned = PinnedSnapshot {
             pins: Arc::clone(&self.pins),
             driver: self.backend.driver(),
@@ -150,12 +152,13 @@ impl SnapshotStore {
         let known = known
             .as_ref()
             .map(|kept| (kept.path.as_path(), &kept.manifest));
-        // Only now: threads that RocksDB starts would inherit the priority.
+        // Lower the priority only after RocksDB is closed, because threads that RocksDB starts would inherit the
+        // priority.
         if pinned.driver == Driver::Threads {
             lower_priority(NICENESS);
         }
         let manifest = Manifest::describe(&path, &names, &applied, known)?;
-        // Not synced: no start uses this directory.
+        // The manifest needs no sync, because pinned snapshots are deleted at the next start.
         let manifest_path = path.join(MANIFEST);
         let encoded = manifest.encode();
         fs::write(&manifest_path, &encoded).map_err(StoreError::io("write", &manifest_path))?;
@@ -170,7 +173,7 @@ impl SnapshotStore {
         Ok(pinned)
     }
 
-    /// Directories of the snapshots that [`StateStore::release_pinned`] would remove.
+    /// Returns the directories of the snapshots that [`StateStore::release_pinned`] would delete.
     pub(crate) fn pinned_paths(&self) -> Vec<PathBuf> {
         lock(&self.pins.held).iter().cloned().collect()
     }

@@ -1,13 +1,14 @@
 //! Counts the work done for incoming snapshots: see
 //! [`StateStore::snapshot_progress`](crate::StateStore::snapshot_progress).
 //!
-//! No fixed time limit suits snapshots of every size, so a transfer is abandoned only when it makes no progress.
-//! Verifying and loading count too, since no chunk arrives while they run.
+//! No fixed timeout suits snapshots of every size, so a transfer is abandoned only when it makes no progress. Verifying
+//! and loading count too, since no chunk arrives while they run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Amount of work done for incoming snapshots, in bytes and rows: it grows as long as there is progress.
+/// A monotonic counter of the work done on incoming snapshots. It adds up both bytes and rows, so only the fact that it
+/// grows is meaningful.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Progress(Arc<AtomicU64>);
 

@@ -1,8 +1,8 @@
-//! Receives a snapshot in chunks, and verifies it against its manifest, which comes first.
+//! Receives a snapshot in chunks, and verifies the files against the manifest, which is sent first.
 //!
-//! A large transfer may be interrupted, and one that always started over might never finish. Received files therefore
-//! stay on the disk, even across restarts. The next sender is asked only for what is neither among them nor in this
-//! node's newest snapshot.
+//! A large transfer may be interrupted, and might never finish if it always restarted from the beginning. Received
+//! files therefore stay on the disk, even across restarts. The next sender is asked only for data that is in neither
+//! those files nor this node's newest snapshot.
 
 use super::Kept;
 use super::manifest::{MANIFEST, MANIFEST_BYTES_MAX, Manifest, SnapshotFile, checksum};
@@ -20,10 +20,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use tokio::sync::OwnedMutexGuard;
 
-/// Writes a snapshot's chunks into the directory for incoming ones, and checks everything: the checksum of every chunk
-/// on arrival, and the length and checksum of every file against the manifest, which comes first.
+/// Writes the chunks of an incoming snapshot to disk. Verifies each chunk's checksum on arrival, and each file's length
+/// and checksum against the manifest, which is sent first.
 ///
-/// If it is dropped before the end, the received files stay for the next transfer: see [`SnapshotReceiver::held`].
+/// If the receiver is dropped early, the received files stay for the next transfer: see
+/// [`SnapshotReceiver::find_existing`].
 #[derive(Debug)]
 pub struct SnapshotReceiver {
     store: StateStore,
@@ -31,25 +32,26 @@ pub struct SnapshotReceiver {
     alone: OwnedMutexGuard<()>,
     manifest_bytes: Vec<u8>,
     manifest: Option<Manifest>,
-    /// Files that are still to come, by name.
+    /// The files of the manifest that have yet to be sent, by name.
     missing: BTreeMap<String, SnapshotFile>,
-    /// Files among them that are here in part, with the length and checksum of that part.
+    /// The files that an interrupted transfer left incomplete, by name, with the length and CRC-32C of the existing
+    /// prefix.
     begun: BTreeMap<String, (u64, u32)>,
     current: Option<Incoming>,
     files: u64,
     bytes: u64,
 }
 
-/// The part of a snapshot's file, from its beginning, that a receiver already has.
+/// The prefix of a snapshot file that the receiver already has, and that the sender can therefore skip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotHeld {
     /// The file's name in the snapshot's directory.
     pub file: String,
-    /// Length of that part in bytes. If it is the whole file, its checksum was verified.
+    /// The length of the existing prefix in bytes. If the prefix is the whole file, the checksum has been verified.
     pub bytes: u64,
 }
 
-/// A complete snapshot on the disk. As long as this value exists, no other snapshot is received.
+/// A completely received snapshot on the disk. No other snapshot can be received until this value is dropped.
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
     /// The snapshot to install.
@@ -58,10 +60,10 @@ pub struct ReceivedSnapshot {
 }
 
 impl SnapshotReceiver {
-    /// Prepares the directory for a snapshot.
+    /// Reserves the directory for an incoming snapshot.
     ///
     /// # Errors
-    /// If another one is being received, or the disk refuses.
+    /// If another snapshot is being received, or an I/O operation fails.
     pub fn begin(store: &StateStore) -> Result<Self, StoreError> {
         let (directory, alone) = store
             .snapshots()
@@ -81,10 +83,11 @@ impl SnapshotReceiver {
         })
     }
 
-    /// Writes the next chunk. The chunks of a file must come in order and together, the manifest's first.
+    /// Writes the next chunk. The manifest's chunks must come first, and the chunks of each file must be consecutive
+    /// and in order.
     ///
     /// # Errors
-    /// If the chunk is malformed or is not the next one, or if the disk refuses. The transfer is void then.
+    /// If the chunk is corrupt or out of order, or an I/O operation fails. The transfer must then be abandoned.
     pub fn chunk(&mut self, chunk: &SnapshotChunk) -> Result<(), StoreError> {
         let SnapshotChunk {
             file,
@@ -121,12 +124,13 @@ impl SnapshotReceiver {
         current.append(*offset, data)
     }
 
-    /// Lists the files of the manifest, or their beginnings, that are already here: from an interrupted transfer, or in
-    /// this node's newest snapshot. They are read and checked now, and need not be sent; files that the manifest does
-    /// not list are removed. Call this once, after the whole manifest and before the first other file.
+    /// Returns the manifest's files, or prefixes of them, that this node already has from an interrupted transfer or in
+    /// its newest snapshot. They are checksummed now and need not be sent. Leftover files that the manifest does not
+    /// list are deleted. Call this once, after the whole manifest and before any other file.
     ///
     /// # Errors
-    /// If the manifest is malformed, the disk refuses, or it has no space for the rest: then what was here is removed.
+    /// If the manifest is malformed, an I/O operation fails, or the disk has no space for the remaining data. In the
+    /// last case, the partial snapshot is deleted.
     pub fn held(&mut self) -> Result<Vec<SnapshotHeld>, StoreError> {
         if self.manifest.is_some() {
             let what =
@@ -136,10 +140,11 @@ impl SnapshotReceiver {
         self.take_manifest()?;
         let manifest = self.manifest.clone().expect("it was taken just now");
         self.store.snapshots().check_not_refused(&manifest.meta)?;
-        // A leftover without a manifest, or with a torn one, can still have complete files.
+        // Even if the interrupted transfer's manifest is missing or torn, complete files can still be reused.
         let earlier = Manifest::read(&self.directory).ok();
         if earlier.as_ref() != Some(&manifest) {
-            // Should this end half-way, no file may pass for a part of one that only the earlier manifest lists.
+            // Delete the old manifest before changing any file. Otherwise, after another interruption, a partial file
+            // could be mistaken for a prefix of the old manifest's file of the same name.
             remove(&self.directory.join(MANIFEST))?;
             sync_directory(&self.directory)?;
         }
@@ -174,7 +179,7 @@ impl SnapshotReceiver {
             self.empty()?;
             return Err(full);
         }
-        // From here on, partial files that stay here belong to this manifest.
+        // Store the new manifest, so that a later transfer knows which snapshot the partial files belong to.
         manifest.write(&self.directory)?;
         sync_directory(&self.directory)?;
         Ok(held)
@@ -182,10 +187,12 @@ impl SnapshotReceiver {
 
     /// Checks that the snapshot is complete, and makes it durable.
     ///
-    /// `files` and `bytes` are the totals of the snapshot, including the manifest and the parts that were already here.
+    /// `files` and `bytes` are the sender's totals for the snapshot, including the manifest and the data that this node
+    /// already had.
     ///
     /// # Errors
-    /// If something is missing or different, the state would not fit into memory, or the disk refuses.
+    /// If a file is missing or does not match the manifest, the state would not fit into memory, or an I/O operation
+    /// fails.
     pub async fn finish(mut self, files: u64, bytes: u64) -> Result<ReceivedSnapshot, StoreError> {
         if self.manifest.is_none() {
             self.take_manifest()?;
@@ -263,7 +270,8 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Removes leftovers: a sender that did not ask for them sends everything.
+    /// Deletes all files in the receiving directory. Used when the disk is too full, and when the sender will send
+    /// everything because it did not ask which files exist.
     fn empty(&self) -> Result<(), StoreError> {
         for name in list(&self.directory)? {
             remove(&self.directory.join(name))?;
@@ -276,7 +284,7 @@ impl SnapshotReceiver {
         let expected =
             expected.ok_or_else(|| StoreError::Transfer(format!("{name:?} is out of order")))?;
         let begun = self.begun.remove(name).unwrap_or((0, 0));
-        // A transfer may take hours, in which the space that it began with can go.
+        // Check the free space again for each file, because the disk may fill up during a transfer that takes hours.
         self.store
             .snapshots()
             .check_capacity(expected.bytes - begun.0)?;
@@ -292,17 +300,18 @@ impl SnapshotReceiver {
     }
 }
 
-/// Files that a new transfer finds on this node.
+/// The local sources of files that a new snapshot transfer can reuse: an interrupted transfer, and this node's newest
+/// snapshot.
 struct Left<'a> {
     directory: &'a Path,
-    /// Manifest of the interrupted transfer.
+    /// The manifest of the interrupted transfer, if there is a readable one.
     earlier: Option<Manifest>,
     newest: Option<Kept>,
     progress: &'a Progress,
 }
 
 impl Left<'_> {
-    /// Removes files that the new manifest doesn't list.
+    /// Deletes the files in the receiving directory that the new `manifest` does not list.
     fn drop_others(&self, manifest: &Manifest) -> Result<(), StoreError> {
         let names = manifest.names();
         for name in list(self.directory)? {
@@ -313,7 +322,8 @@ impl Left<'_> {
         Ok(())
     }
 
-    /// Length and checksum of the part of a file that is here. Useless parts are removed.
+    /// Returns the length and CRC-32C of the prefix of `file` that this node can reuse, or `None` if there is none. A
+    /// leftover file that can't be reused is deleted.
     fn of(&self, file: &SnapshotFile) -> Result<Option<(u64, u32)>, StoreError> {
         let path = self.directory.join(&file.name);
         let length = match fs::symlink_metadata(&path) {
@@ -333,7 +343,7 @@ impl Left<'_> {
                 durable(&path, sync_file(&path))?;
                 return Ok(Some(found));
             }
-        // A partial file is the beginning of this one only if the manifest that it came with lists the same checksum.
+        // A partial file is a prefix of `file` only if the interrupted transfer's manifest lists the same file.
         } else if length < file.bytes
             && self
                 .earlier
@@ -346,8 +356,8 @@ impl Left<'_> {
         self.of_newest(file, &path)
     }
 
-    /// Takes a file from this node's newest snapshot, which shares files with the incoming one if both came from one
-    /// leader.
+    /// Links or copies `file` from this node's newest snapshot to `to`, and returns the verified length and CRC-32C, or
+    /// `None` if the file is not available. Two snapshots can share files if they came from the same leader.
     fn of_newest(&self, file: &SnapshotFile, to: &Path) -> Result<Option<(u64, u32)>, StoreError> {
         let Some(newest) = self
             .newest
@@ -357,7 +367,7 @@ impl Left<'_> {
             return Ok(None);
         };
         let from = newest.path.join(&file.name);
-        // The snapshot may disappear at any time, when a newer one replaces it.
+        // A failure is not an error here, because a newer snapshot may replace the source at any time.
         if link_or_copy(&from, to).is_err() {
             remove(to)?;
             return Ok(None);
@@ -371,7 +381,8 @@ impl Left<'_> {
     }
 }
 
-/// Removes a file that could not be synced: the system may have it only in memory, and take it for written from now on.
+/// Deletes the file at `path` if `synced` is an error, and returns `synced`. After a failed sync, the kernel may treat
+/// unwritten pages as clean, so a later transfer must not reuse the file.
 fn durable(path: &Path, synced: Result<(), StoreError>) -> Result<(), StoreError> {
     if synced.is_err() {
         remove_file(path)?;
@@ -379,7 +390,7 @@ fn durable(path: &Path, synced: Result<(), StoreError>) -> Result<(), StoreError
     synced
 }
 
-/// Removes whatever is at `path`.
+/// Removes the file or directory at `path`, if there is one.
 fn remove(path: &Path) -> Result<(), StoreError> {
     if path.is_dir() {
         remove_directory(path)
@@ -388,6 +399,7 @@ fn remove(path: &Path) -> Result<(), StoreError> {
     }
 }
 
+/// The snapshot file that is currently being received, with the length and CRC-32C of the data written so far.
 #[derive(Debug)]
 struct Incoming {
     expected: SnapshotFile,
@@ -398,7 +410,7 @@ struct Incoming {
 }
 
 impl Incoming {
-    /// Creates the file, or continues a partial one of the given length and checksum.
+    /// Creates the file, or opens an existing prefix of the given length and CRC-32C for appending.
     fn open(
         directory: &Path,
         expected: SnapshotFile,
@@ -442,7 +454,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Compares the file with the manifest, and makes it durable. A wrong file is removed.
+    /// Verifies the received file against the manifest, and syncs the file. A file with a wrong checksum is deleted.
     fn check(self) -> Result<(), StoreError> {
         let SnapshotFile {
             name,

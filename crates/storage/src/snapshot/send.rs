@@ -1,4 +1,4 @@
-//! Reads a snapshot in chunks for a peer, leaving out what the peer already has.
+//! Reads a snapshot in chunks for a peer, skipping the data that the peer already has.
 //!
 //! The manifest goes first, so that the receiver can report which files it has. The sender verifies checksums too: a
 //! mismatch here means that this node's own disk is damaged, which the receiver could not distinguish from a bad
@@ -15,7 +15,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Bytes read at once while skipping the part that the receiver has.
+/// The buffer size for checksumming the prefix of a file that the receiver already has.
 const READ_BYTES: usize = 1 << 20;
 
 /// Reads a snapshot's files in chunks, the manifest first.
@@ -30,6 +30,7 @@ pub struct SnapshotReader {
     rest: VecDeque<Outgoing>,
 }
 
+/// An open snapshot file that has yet to be sent completely.
 #[derive(Debug)]
 struct Outgoing {
     name: String,
@@ -37,21 +38,22 @@ struct Outgoing {
     file: File,
     bytes: u64,
     offset: u64,
-    /// Checksum of the bytes read so far; below it the expected one, except for the manifest, which contains its own.
+    /// The CRC-32C of the bytes read so far, which must equal `expected_crc32c` at the end of the file. The manifest
+    /// has no expected value, because it contains its own checksum.
     crc32c: u32,
     expected_crc32c: Option<u32>,
-    /// Length of the part, at the beginning, that the receiver already has.
+    /// The length of the file's prefix that the receiver already has.
     held: u64,
 }
 
-/// A part of a snapshot's file.
+/// A chunk of one of a snapshot's files, as sent to a peer.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SnapshotChunk {
     /// The file's name in the snapshot's directory.
     pub file: String,
     /// Offset in the file.
     pub offset: u64,
-    /// The bytes; empty only for the single chunk of an empty file.
+    /// The chunk's contents. Empty only for the single chunk of an empty file.
     pub data: Bytes,
     /// The CRC-32C of `data`.
     pub crc32c: u32,
@@ -70,10 +72,10 @@ impl fmt::Debug for SnapshotChunk {
 }
 
 impl SnapshotReader {
-    /// Opens a snapshot.
+    /// Opens all files of a snapshot for sending.
     ///
     /// # Errors
-    /// If it no longer exists, or does not match its manifest.
+    /// If the snapshot no longer exists, or a file's length does not match the manifest.
     pub fn open(snapshot: &SnapshotDirectory) -> Result<Self, StoreError> {
         let directory = &snapshot.path;
         let manifest = Manifest::read(directory)?;
@@ -100,28 +102,29 @@ impl SnapshotReader {
         })
     }
 
-    /// Log id and membership that the snapshot covers.
+    /// Returns the last log id and the membership that the snapshot covers.
     #[must_use]
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
     }
 
-    /// Number of files, the manifest included.
+    /// Returns the number of files in the snapshot, including the manifest.
     #[must_use]
     pub fn files(&self) -> u64 {
         self.files
     }
 
-    /// Total length of the files in bytes.
+    /// Returns the total length of the snapshot's files in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Skips what the receiver already has. Call this between the manifest's last chunk and the next one.
+    /// Skips the files and file prefixes that the receiver already has. Call this directly after reading the manifest's
+    /// last chunk.
     ///
     /// # Errors
-    /// If the receiver claims to have more than there is.
+    /// If the receiver reports an unknown file, or more bytes than a file has.
     pub fn leave_out(&mut self, held: &[SnapshotHeld]) -> Result<(), StoreError> {
         for SnapshotHeld { file, bytes } in held {
             let place = self.rest.iter().position(|rest| rest.name == *file);
@@ -138,17 +141,18 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Returns true if exactly the manifest has been read so far.
+    /// Returns true once the manifest has been read completely.
     #[must_use]
     pub fn is_behind_manifest(&self) -> bool {
         self.rest.front().is_none_or(|file| file.name != MANIFEST)
     }
 
-    /// The next chunk of at most `bytes_max` bytes (at least 1); `None` after the last one.
+    /// Returns the next chunk of at most `bytes_max` bytes, or `None` after the last chunk. A limit of 0 is treated as
+    /// 1.
     ///
     /// # Errors
-    /// If the disk refuses, or a file turns out at its end not to match the manifest: the receiver would notice it too,
-    /// but it is this node's disk that is damaged.
+    /// If a read fails, or a file's checksum does not match the manifest. The receiver would detect the mismatch too,
+    /// but could not tell that this node's disk is at fault.
     pub fn next_chunk(&mut self, bytes_max: usize) -> Result<Option<SnapshotChunk>, StoreError> {
         let Some(current) = self.rest.front_mut() else {
             return Ok(None);
@@ -178,7 +182,8 @@ impl SnapshotReader {
 }
 
 impl Outgoing {
-    /// Reads the part that the receiver has, to compute the checksum.
+    /// Reads the prefix that the receiver already has without sending it, so that the whole file's checksum can still
+    /// be verified.
     fn pass_over_held(&mut self) -> Result<(), StoreError> {
         if self.offset >= self.held {
             return Ok(());

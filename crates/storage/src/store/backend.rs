@@ -1,7 +1,7 @@
 //! The backends of a state store: RocksDB in a directory, or an engine that the caller supplies.
 //!
-//! Simulations need a store that starts no threads, and RocksDB has threads of its own. Only the engine is replaced, so
-//! they still run the real write buffer, cache and snapshot code.
+//! Simulations need a store that starts no threads, but RocksDB runs background threads. Only the engine is replaced,
+//! so simulations still exercise the real write buffer, cache and snapshot code.
 
 use super::directory::StateDirectory;
 use super::engine::{Engine, EngineFactory};
@@ -13,21 +13,22 @@ use std::sync::Arc;
 use std::thread;
 use tokio::sync::oneshot;
 
-/// Size at which a table of changed rows is written to the disk, in bytes.
+/// The size in bytes at which an in-memory table of changed rows is flushed to RocksDB.
 const TABLE_BYTES: usize = 64 << 20;
-/// The same for an external engine, which holds little data.
+/// The size in bytes at which an in-memory table of changed rows is flushed to an external engine. Small, because
+/// simulations store little data.
 const EXTERNAL_TABLE_BYTES: usize = 64 << 10;
 
-/// Backend of a state store.
+/// The key-value engine on which a state store runs.
 pub(crate) enum Backend {
-    /// RocksDB, in a directory.
+    /// RocksDB, in the node's `state` directory.
     Directory(StateDirectory),
-    /// Engines that the caller supplies.
+    /// Engines from a factory that the caller supplies, as in simulations.
     External(Arc<dyn EngineFactory>),
 }
 
 impl Backend {
-    /// Opens the store in use.
+    /// Opens the current engine, and wraps it in a write buffer.
     pub(crate) fn open_current(&self) -> Result<Arc<WriteBuffer>, StoreError> {
         Ok(match self {
             Self::Directory(directory) => self.buffered(Arc::new(directory.open_current()?)),
@@ -35,8 +36,8 @@ impl Backend {
         })
     }
 
-    /// Makes the checkpoint in `from`, with the given `files`, the store in use. Returns it opened, with the result of
-    /// `load`.
+    /// Makes the checkpoint in `from`, which consists of `files`, the current store. Returns the opened store and the
+    /// result of calling `load` on the checkpoint.
     pub(crate) fn install<T>(
         &self,
         from: &Path,
@@ -64,7 +65,7 @@ impl Backend {
         Arc::new(WriteBuffer::new(engine, table_bytes_max, self.driver()))
     }
 
-    /// Runs long work for this store.
+    /// Returns how long-running work is executed: on threads for RocksDB, and as tasks for an external engine.
     pub(crate) fn driver(&self) -> Driver {
         match self {
             Self::Directory(_) => Driver::Threads,
@@ -72,7 +73,7 @@ impl Backend {
         }
     }
 
-    /// Opens a checkpoint for reading, without changing anything in it.
+    /// Opens a checkpoint read-only.
     pub(crate) fn open_to_read(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError> {
         Ok(match self {
             Self::Directory(directory) => Arc::new(directory.open_to_read(checkpoint)?),
@@ -80,7 +81,7 @@ impl Backend {
         })
     }
 
-    /// The store's name in messages.
+    /// Returns the store's name for error messages.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Directory(directory) => directory.path().display().to_string(),
@@ -95,8 +96,8 @@ impl Backend {
         }
     }
 
-    /// Runs long work on a thread of its own. With an external engine it runs at once on the calling task, which
-    /// keeps the order of events deterministic.
+    /// Runs blocking work on a new thread and awaits the result. With an external engine, the work runs directly on the
+    /// calling task, which keeps simulations deterministic.
     pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         name: &'static str,

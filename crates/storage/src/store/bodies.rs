@@ -1,8 +1,8 @@
-//! Reads the payloads and headers of messages, from the cache or the disk.
+//! Reads message bodies (payloads and headers) from the cache or the disk.
 //!
-//! Bodies are not part of the state in memory, so a backlog of large messages mostly takes disk space. Any thread may
-//! read one. A missing body is damage only on the machine thread, since elsewhere the message may have finished in the
-//! meantime.
+//! Bodies are not part of the in-memory state, so a backlog of large messages mostly takes disk space. Any thread may
+//! read a body. A missing body indicates corruption only on the machine thread, because on other threads the message
+//! may have finished in the meantime.
 
 use super::cache::BodyCache;
 use super::warm::BodyLocation;
@@ -17,8 +17,8 @@ use std::fmt;
 use std::sync::Mutex;
 use tokio::sync::Semaphore;
 
-/// Bytes of the largest payload that is read while the cache is locked. To copy more takes longer than to share it, and
-/// the machine thread would wait for that.
+/// The maximum size of a payload that is processed while the cache is locked. A larger payload is shared by reference
+/// count instead, because copying under the lock would delay the machine thread.
 const READ_WHILE_LOCKED: usize = 16 * 1024;
 
 /// A message's payload and headers.
@@ -42,11 +42,14 @@ impl fmt::Debug for Body {
 }
 
 impl StateStore {
-    /// A message's payload and headers; `header_rows` comes from the slot or the dead letter. `None` if they are gone:
-    /// for a message that exists in the state, and on the machine thread, that is damage.
+    /// Reads a message's payload and headers. `header_rows` is the bit set of header rows from the message's slot or
+    /// dead letter.
+    ///
+    /// Returns `None` if the body has been deleted. On the machine thread, a missing body for a message that is still
+    /// in the state indicates corruption.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn body(
         &self,
         interface: InterfaceId,
@@ -60,11 +63,12 @@ impl StateStore {
         self.with_body(interface, body, header_rows, owned)
     }
 
-    /// Like [`StateStore::body`], but lets `read` see the payload where it is in memory, with the stage that wrote it. The
-    /// cache is locked meanwhile, unless the payload is large: the machine thread may have to wait for it.
+    /// Like [`StateStore::body`], but passes `read` a reference to the payload row, which also tells which stage wrote
+    /// the payload. For a small cached payload, `read` runs under the cache's lock, so it must be quick to avoid
+    /// delaying the machine thread.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn with_body<T>(
         &self,
         interface: InterfaceId,
@@ -97,11 +101,11 @@ impl StateStore {
         Ok(Some(read(&payload, merge_headers(body.edits(), headers))))
     }
 
-    /// The payload with which an origin was ingested. `None` if it is gone, or if a stage has replaced it and the
-    /// interface kept no original.
+    /// Returns the payload with which the message `origin` was ingested. Returns `None` if the payload has been
+    /// deleted, or if a stage has replaced the payload and the interface kept no original.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn original_payload(
         &self,
         interface: InterfaceId,
@@ -123,10 +127,11 @@ impl StateStore {
         Ok(None)
     }
 
-    /// The same with the headers of the ingest.
+    /// Returns the payload and headers with which the message `origin` was ingested, or `None` if the original payload
+    /// is no longer stored.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn original(
         &self,
         interface: InterfaceId,
@@ -135,16 +140,18 @@ impl StateStore {
         self.body_before_stages(interface, BodyId::of(origin))
     }
 
-    /// The same for any body, such as that of an edit.
+    /// Returns the payload and headers of `body` as they were before any stage ran, or `None` if that payload is no
+    /// longer stored. Unlike [`StateStore::original`], this also works for the body of an edit.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn body_before_stages(
         &self,
         interface: InterfaceId,
         body: BodyId,
     ) -> Result<Option<Body>, StoreError> {
-        // The headers first: a payload that is still there shows that they had not been removed.
+        // Read the headers first. If the payload still exists afterwards, the headers can't have been deleted
+        // concurrently.
         let headers = match self.get(&Key::Headers(interface, body, 0))? {
             Some(Row::Headers(headers)) => headers,
             _ => Vec::new(),
@@ -153,12 +160,12 @@ impl StateStore {
         Ok(payload.map(|payload| Body { payload, headers }))
     }
 
-    /// Reads a body that a message in the state needs. Where it is missing that is damage, which is
-    /// [reported](Self::on_failure). For the machine thread: on others the message may be finished meanwhile.
+    /// Checks that the body of a message in the state exists, and [reports](Self::on_failure) corruption otherwise.
+    /// Call this only on the machine thread, because on other threads the message may finish concurrently.
     pub fn require_body(&self, place: BodyLocation) {
         let interface = place.interface;
         let body = place.body;
-        // An error is reported where it is met.
+        // An `Err` needs no handling here, because the failed read has already reported it.
         if let Ok(None) = self.with_body(interface, body, place.header_rows, |_, _| ()) {
             let origin = body.origin();
             let what = format!("the body of message {origin} of interface {interface} is missing");
@@ -166,10 +173,10 @@ impl StateStore {
         }
     }
 
-    /// The payload of an order's item; `None` once the order is finished or gone.
+    /// Returns the payload of one item of a multipart order, or `None` once the order is finished or removed.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn order_part(
         &self,
         interface: InterfaceId,
@@ -182,22 +189,24 @@ impl StateStore {
         })
     }
 
-    /// Keeps new bodies in memory from now on, or none. At first it does: only who sends them to clients needs that.
+    /// Enables or disables the cache of new message bodies. The cache starts enabled, but only a leader needs it, to
+    /// send bodies to clients.
     pub fn keep_bodies(&self, keeps: bool) {
         lock(&self.inner.cache).switch(keeps);
     }
 
-    /// Bodies of recent messages.
+    /// Returns the cache of recent message bodies.
     pub(crate) fn cache(&self) -> &Mutex<BodyCache> {
         &self.inner.cache
     }
 
-    /// Limits the number of concurrent reads ahead.
+    /// Returns the semaphore that limits the number of concurrent prefetches of message bodies.
     pub(crate) fn readers(&self) -> &Semaphore {
         &self.inner.readers
     }
 
-    /// Reads a value and returns its length; 0 if there is none. An error will show again in the read that follows.
+    /// Reads the value of `key` and returns its length, or 0 if the key is missing or the read fails. Used for
+    /// prefetching, so errors are left to the actual read that follows.
     pub(crate) fn stored_bytes(&self, key: &Key) -> usize {
         let mut bytes = Vec::with_capacity(48);
         keys::encode(key, &mut bytes);

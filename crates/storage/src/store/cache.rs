@@ -1,7 +1,8 @@
-//! Caches the payloads and headers of recent messages, so that assigning a message just accepted reads no disk.
+//! Caches the bodies (payloads and headers) of recent messages, so that assigning a newly accepted message needs no
+//! disk read.
 //!
 //! Most bodies are needed soon after ingest and never after delivery. The cache is therefore filled by apply and not by
-//! reads, a deleted body leaves it at once, and the oldest goes first when it is full.
+//! reads, a deleted body is removed at once, and the oldest body is evicted first when the cache is full.
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt};
@@ -9,26 +10,28 @@ use ordo_core::{BodyId, Header, InterfaceId, Key, Mutation, PayloadRow, Row, mer
 use std::collections::VecDeque;
 use std::hint::black_box;
 
-/// Cost of a cached body beside its contents, in bytes.
+/// The memory overhead of a cache entry in addition to the payload and headers, in bytes.
 const ENTRY_BYTES: usize = 128;
 
-/// Bodies for which an empty cache keeps capacity.
+/// The number of entries for which an empty cache retains allocated capacity.
 const KEPT: usize = 1_024;
 
-/// Cache lines of a payload that are read ahead. The processor continues a longer one by itself.
+/// The number of CPU cache lines that are prefetched at the start of a payload. The hardware prefetcher handles the
+/// rest.
 const LINES_READ_AHEAD: usize = 4;
-/// Keys that are looked at when a body is removed.
+/// The maximum number of keys in the eviction queue that are examined each time a body is removed.
 const TRIMMED_AT_ONCE: usize = 8;
 
 type BodyKey = (InterfaceId, BodyId);
 
-/// Cached bodies, up to a total size in bytes; the oldest are dropped first.
+/// A cache of message payloads and headers, with a size limit in bytes and first-in, first-out eviction.
 ///
-/// The map is never iterated, so its order has no effect.
+/// The hash map is never iterated, so its random order can't affect determinism.
 pub(crate) struct BodyCache {
     bodies: HashMap<BodyKey, Cached>,
-    /// Keys in order of insertion. A removed body leaves its key here until that is the oldest one; `serial` tells it
-    /// from a later body with the same key.
+    /// The eviction queue: keys in insertion order, each with the entry's serial number. A removed body's key stays
+    /// until it reaches the front, and the serial number distinguishes that stale key from a later body with the same
+    /// key.
     order: VecDeque<(BodyKey, u64)>,
     serial: u64,
     bytes: usize,
@@ -39,7 +42,8 @@ pub(crate) struct BodyCache {
 struct Cached {
     serial: u64,
     payload: PayloadRow,
-    /// Headers by row number.
+    /// The body's header rows, sorted by row number. Row 0 has the ingested headers, and row n has the changes made by
+    /// stage n - 1.
     headers: Vec<(u8, Vec<Header>)>,
     bytes: usize,
 }
@@ -51,7 +55,7 @@ impl Cached {
         header_rows & !cached_rows == 0
     }
 
-    /// Brings the beginning of the payload into the processor's cache.
+    /// Prefetches the start of the payload into the CPU cache.
     fn read_ahead(&self) {
         let lines = self.payload.payload.iter().step_by(64);
         black_box(lines.take(LINES_READ_AHEAD).fold(0, |all, byte| all ^ byte));
@@ -70,7 +74,7 @@ impl BodyCache {
         }
     }
 
-    /// Takes new bodies from now on, or none, and drops those that it has.
+    /// Enables or disables caching. Changing the setting clears the cache.
     pub(crate) fn switch(&mut self, is_on: bool) {
         if self.is_on != is_on {
             self.clear();
@@ -78,7 +82,7 @@ impl BodyCache {
         }
     }
 
-    /// Size of the cached bodies in bytes.
+    /// Returns the total size of the cached bodies in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -90,8 +94,8 @@ impl BodyCache {
         };
     }
 
-    /// Reads a little of the bodies that these changes remove. Tens of thousands are in no processor's caches, and it
-    /// waits for many at once in the time of one.
+    /// Prefetches the entries that `mutations` will remove into the CPU cache. With tens of thousands of entries, each
+    /// access is a cache miss, and touching them in one tight loop lets the CPU overlap the misses.
     fn read_ahead(&self, mutations: &[Mutation]) {
         let gone = mutations.iter().filter_map(|mutation| match mutation {
             Mutation::Delete(Key::Payload(id, at)) => self.bodies.get(&(*id, *at)),
@@ -102,8 +106,8 @@ impl BodyCache {
         }));
     }
 
-    /// Applies changes from an apply batch, and takes their headers. Bodies that go by ranges stay until they are
-    /// evicted: nothing in the state leads to them any more.
+    /// Updates the cache with the mutations of an apply batch, moving the headers out of the mutations. Bodies that a
+    /// range deletion removes stay cached until evicted, which is harmless because the state no longer refers to them.
     pub(crate) fn follow(&mut self, mutations: &mut [Mutation]) {
         if self.is_on {
             self.read_ahead(mutations);
@@ -134,7 +138,8 @@ impl BodyCache {
         }
     }
 
-    /// A message's payload and headers, if it is cached with all of these header rows (bit i: row i).
+    /// Returns a message's payload and merged headers, or `None` unless the body is cached with all requested header
+    /// rows. Bit i of `header_rows` requests row i.
     pub(crate) fn get(&self, key: BodyKey, header_rows: u64) -> Option<(&PayloadRow, Vec<Header>)> {
         let cached = self.bodies.get(&key)?;
         if !cached.has(header_rows) {
@@ -146,8 +151,8 @@ impl BodyCache {
         Some((&cached.payload, headers))
     }
 
-    /// Returns true if a body is cached with all of its header rows. Also reads its payload ahead, which is about to be
-    /// sent.
+    /// Returns true if the body is cached with all header rows in the bit set `header_rows`. Also prefetches the
+    /// payload into the CPU cache, because the caller is about to send it.
     pub(crate) fn has(&self, key: BodyKey, header_rows: u64) -> bool {
         let cached = self.bodies.get(&key).inspect(|cached| cached.read_ahead());
         cached.is_some_and(|cached| cached.has(header_rows))
@@ -155,12 +160,12 @@ impl BodyCache {
 
     fn payload(&mut self, key: BodyKey, new: &PayloadRow) {
         let length = new.payload.len();
-        // It is a slice of its log entry, and would keep all of that in memory.
+        // Copy the payload, because the original is a slice of the log entry and would keep the whole entry in memory.
         let new = PayloadRow {
             row: new.row,
             payload: Bytes::copy_from_slice(&new.payload),
         };
-        // A replaced payload keeps its headers and its place in the order.
+        // When a payload is replaced, the entry keeps its headers and its position in the eviction queue.
         if let Some(cached) = self.bodies.get_mut(&key) {
             let bytes = cached.bytes - cached.payload.payload.len() + length;
             self.bytes = self.bytes - cached.bytes + bytes;
@@ -184,7 +189,8 @@ impl BodyCache {
         self.shrink();
     }
 
-    /// Adds a header row, unless its body is not cached.
+    /// Sets one header row of a cached body, or removes the row if `headers` is empty. Does nothing if the body is not
+    /// cached.
     fn headers(&mut self, key: BodyKey, row: u8, headers: Vec<Header>) {
         let Some(cached) = self.bodies.get_mut(&key) else {
             return;
@@ -230,9 +236,11 @@ impl BodyCache {
         }
     }
 
-    /// Drops keys of removed bodies, a few at a time: everybody who reads a body waits meanwhile. If an old body stays
-    /// while later ones go, the keys between them would pile up: once they are most of the list, what stays goes to its
-    /// end.
+    /// Drops the keys of removed bodies from the front of the eviction queue, only a few per call because readers are
+    /// waiting for the cache's lock.
+    ///
+    /// A long-lived body at the front would let stale keys accumulate behind it. Once stale keys are the majority, live
+    /// keys at the front are therefore moved to the back.
     fn trim(&mut self) {
         if self.bodies.is_empty() {
             self.order.clear();

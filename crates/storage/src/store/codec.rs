@@ -1,13 +1,14 @@
-//! Translates between `core`'s rows and the pairs of bytes that an engine stores.
+//! Translates between `core`'s typed rows and the key-value pairs that an engine stores.
 //!
-//! `core` describes its changes as typed mutations and knows no encoding. Those that forget many messages or a whole
-//! interface become range deletions here, so that their number does not depend on the rows that they remove.
+//! `core` describes changes as typed mutations and knows nothing about their encoding. Mutations that remove many
+//! messages or a whole interface become range deletions, so that the number of operations does not depend on the number
+//! of rows removed.
 
 use super::engine::{Batch, READ_AHEAD};
 use super::{keys, rows};
 use ordo_core::{Key, Mutation, Row};
 
-/// Decodes a stored pair, or describes the problem with it.
+/// Decodes a stored key and value. The error is a human-readable description of the problem.
 pub fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
     let key = keys::decode(key).map_err(|error| error.to_string())?;
     match rows::decode(&key, value) {
@@ -16,7 +17,7 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
     }
 }
 
-/// Adds the changes of an apply batch to a write batch, in their order.
+/// Encodes `mutations` and adds them to the write batch, in order.
 pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
     let mut key_bytes = Vec::with_capacity(64);
     let mut row_bytes = Vec::with_capacity(512);
@@ -28,7 +29,7 @@ pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
             Mutation::Put(key, row) => {
                 keys::encode(key, &mut key_bytes);
                 match row {
-                    // Only a stage writes a payload over.
+                    // A plain payload comes from ingest and so has a new key. Only stages overwrite payloads.
                     Row::Payload(row) if rows::is_plain(row) => {
                         batch.insert(&key_bytes, &row.payload)
                     }

@@ -1,17 +1,18 @@
-//! Reads dead letters, of which the state keeps only summaries because there may be very many.
+//! Reads dead letters from the store. The in-memory state keeps only summaries, because there may be very many dead
+//! letters.
 //!
-//! This is the only read that apply makes. It must give the same result on every replica, so a row that cannot be read
-//! fails the store before anything more is written.
+//! This is the only read from the store that apply makes. The result must be the same on every replica, so an
+//! unreadable row fails the store before anything else is written.
 
 use super::StateStore;
 use crate::error::StoreError;
 use ordo_core::{DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Key, Row};
 
 impl StateStore {
-    /// A dead letter; `None` if it has been resolved.
+    /// Reads a dead letter. Returns `None` if the dead letter has been resolved.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn stored_dead_letter(
         &self,
         interface: InterfaceId,
@@ -24,8 +25,8 @@ impl StateStore {
     }
 }
 
-/// For the machine thread, which asks only for dead letters that the state has. If one can't be read the store
-/// [fails](StateStore::on_failure), and writes nothing any more.
+/// Lets apply read dead letters. Apply requests only dead letters that exist in the state, so a missing or unreadable
+/// row [fails](StateStore::on_failure) the store, which then refuses all writes.
 impl DeadLetterStore for StateStore {
     fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter> {
         let required = || {

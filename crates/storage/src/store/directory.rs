@@ -4,9 +4,9 @@
 //! state/00000007          the store in use: the highest number
 //! state/making            being put together; means nothing after a crash
 //! ```
-//! A store is built in `making`, synced, and renamed to the next number. That rename, synced with the parent directory,
-//! is the moment at which the new state replaces the old one. A crash before it leaves the old state, and a `making`
-//! that the next start removes; a crash after it leaves the new state, and an old number that the next start removes.
+//! A new store is built in `making`, synced, and renamed to the next number. That rename, made durable by syncing the
+//! parent directory, is the commit point. A crash before the rename leaves the old state, and the next start removes
+//! `making`. A crash after the rename leaves the new state, and the next start removes the old directory.
 
 use super::engine::Engine;
 use super::rocks::{RocksEngine, RocksShared};
@@ -19,14 +19,14 @@ use std::path::{Path, PathBuf};
 const MAKING: &str = "making";
 const TABLE_FILE: &str = "sst";
 
-/// The `state` directory.
+/// Manages a node's `state` directory, whose highest-numbered subdirectory is the current RocksDB database.
 pub(crate) struct StateDirectory {
     path: PathBuf,
     shared: RocksShared,
 }
 
 impl StateDirectory {
-    /// Names the directory, without reading or changing it.
+    /// Returns a handle to the `state` directory at `path`, without accessing the file system.
     pub(crate) fn at(path: &Path, margin_bytes: u64) -> Self {
         Self {
             path: path.to_owned(),
@@ -34,8 +34,8 @@ impl StateDirectory {
         }
     }
 
-    /// Creates the directory and an empty store at the first start, and removes leftovers of crashes. Automatic
-    /// compactions leave `margin_bytes` of the disk free.
+    /// Opens the `state` directory, removes the leftovers of crashes, and creates an empty store at the first start.
+    /// Automatic compactions must leave `margin_bytes` of disk space free.
     pub(crate) fn open(path: &Path, margin_bytes: u64) -> Result<Self, StoreError> {
         make_directory(path)?;
         let directory = Self::at(path, margin_bytes);
@@ -48,7 +48,7 @@ impl StateDirectory {
         Ok(directory)
     }
 
-    /// Removes the store that a crash has left unfinished, and those that were replaced.
+    /// Removes a store that a crash left half built, and all stores that have been replaced.
     pub(crate) fn remove_leftovers(&self) -> Result<(), StoreError> {
         remove_directory(&self.path.join(MAKING))?;
         let mut numbers = self.numbers()?;
@@ -59,7 +59,7 @@ impl StateDirectory {
         Ok(())
     }
 
-    /// Opens the store in use under `path` for reading, without changing anything. Also returns its directory.
+    /// Opens the current store under `path` read-only. Also returns the store's subdirectory.
     pub(crate) fn open_current_to_read(path: &Path) -> Result<(RocksEngine, PathBuf), StoreError> {
         let directory = Self::at(path, 0);
         let current = directory.numbered(directory.current()?);
@@ -70,18 +70,18 @@ impl StateDirectory {
         &self.path
     }
 
-    /// Opens the store in use.
+    /// Opens the current store, which is the highest-numbered subdirectory.
     pub(crate) fn open_current(&self) -> Result<RocksEngine, StoreError> {
         RocksEngine::open(&self.shared, &self.numbered(self.current()?))
     }
 
-    /// Opens a checkpoint for reading, without changing anything in it.
+    /// Opens a checkpoint read-only.
     pub(crate) fn open_to_read(&self, checkpoint: &Path) -> Result<RocksEngine, StoreError> {
         RocksEngine::open_to_read(&self.shared, checkpoint)
     }
 
-    /// Makes the checkpoint in `from`, with the given `files`, the store in use. Returns it opened, with the result of
-    /// `load`. The old store's files stay for those who still read them.
+    /// Makes the checkpoint in `from`, which consists of `files`, the current store. Returns the opened store and the
+    /// result of calling `load` on the checkpoint. The old store's files are left in place for remaining readers.
     pub(crate) fn install<T>(
         &self,
         from: &Path,
@@ -96,7 +96,7 @@ impl StateDirectory {
         }
         sync_directory(&making)?;
         let number = self.current()? + 1;
-        // A store that can't be opened and loaded must not become the state.
+        // Load before the rename, so that a checkpoint which can't be opened or loaded never replaces the state.
         let loaded = load(&RocksEngine::open_to_read(&self.shared, &making)?)?;
         rename(&making, &self.numbered(number))?;
         let engine = RocksEngine::open(&self.shared, &self.numbered(number))?;
@@ -114,7 +114,7 @@ impl StateDirectory {
         self.path.join(format!("{number:08}"))
     }
 
-    /// Numbers of the stores, ascending.
+    /// Returns the numbers of the store subdirectories in ascending order.
     fn numbers(&self) -> Result<Vec<u64>, StoreError> {
         let mut numbers: Vec<u64> = list(&self.path)?
             .iter()
@@ -125,7 +125,8 @@ impl StateDirectory {
     }
 }
 
-/// The names in a directory, sorted. Names that are not UTF-8 can't be ours and are skipped.
+/// Returns the sorted names of the entries in a directory. Names that are not UTF-8 are skipped, because Ordo never
+/// creates such names.
 pub(crate) fn list(directory: &Path) -> Result<Vec<String>, StoreError> {
     let read = || -> io::Result<Vec<String>> {
         let mut names = Vec::new();
@@ -138,7 +139,7 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<String>, StoreError> {
     read().map_err(StoreError::io("list", directory))
 }
 
-/// Free space on the disk that holds `directory`, in bytes.
+/// Returns the free space on the disk that holds `directory`, in bytes.
 ///
 /// # Errors
 /// If the directory does not exist.
@@ -147,7 +148,7 @@ pub fn disk_free_bytes(directory: &Path) -> io::Result<u64> {
     Ok(stat.f_bavail * stat.f_frsize)
 }
 
-/// Size of the disk that holds `directory`, in bytes.
+/// Returns the total size of the disk that holds `directory`, in bytes.
 ///
 /// # Errors
 /// If the directory does not exist.
@@ -162,7 +163,7 @@ pub(crate) fn is_table(path: &Path) -> bool {
         .is_some_and(|extension| extension == TABLE_FILE)
 }
 
-/// Creates a directory durably; it may exist already.
+/// Creates a directory and syncs the parent. Does nothing if the directory already exists.
 pub(crate) fn make_directory(directory: &Path) -> Result<(), StoreError> {
     if directory.is_dir() {
         return Ok(());
@@ -197,26 +198,27 @@ pub(crate) fn remove_file(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Renames a directory or file whose contents are synced, durably.
+/// Renames a file or directory, and syncs the parent directory to make the rename durable. The contents must already be
+/// synced.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(StoreError::io("rename", from))?;
     to.parent().map_or(Ok(()), sync_directory)
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, which makes the file creations, renames and removals in it durable.
 pub(crate) fn sync_directory(directory: &Path) -> Result<(), StoreError> {
     disk::sync_directory(directory).map_err(StoreError::io("sync", directory))
 }
 
-/// Makes a file's bytes durable.
+/// Syncs a file's contents to the disk.
 pub(crate) fn sync_file(path: &Path) -> Result<(), StoreError> {
     File::open(path)
         .and_then(|file| file.sync_all())
         .map_err(StoreError::io("sync", path))
 }
 
-/// Table files never change, so they are shared by hard links. The others are small, and RocksDB goes on writing to
-/// some of them, so they are copied.
+/// Hard-links `from` to `to` if the file is a table file, which is immutable, and otherwise copies and syncs the file.
+/// RocksDB's other files are small, and some can't be shared because RocksDB keeps writing to them.
 pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), StoreError> {
     if is_table(from) && fs::hard_link(from, to).is_ok() {
         return Ok(());

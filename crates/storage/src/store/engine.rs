@@ -1,6 +1,6 @@
-//! The seam below the state store: an ordered map from bytes to bytes with atomic batches.
+//! The storage engine abstraction below the state store: an ordered key-value map with atomic write batches.
 //!
-//! RocksDB implements it ([`super::rocks`]). Simulations supply another implementation through an [`EngineFactory`],
+//! Production uses RocksDB ([`super::rocks`]). Simulations supply another implementation through an [`EngineFactory`],
 //! because they cannot control RocksDB's threads.
 
 use crate::error::StoreError;
@@ -8,80 +8,87 @@ use ordo_core::Mutation;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Rows for which memory is read ahead at once: they are in no processor's caches, and it waits for many in the time of one.
+/// The number of rows that are prefetched into the CPU cache together. Touching many uncached rows in one loop lets the
+/// CPU overlap the cache misses.
 pub(crate) const READ_AHEAD: usize = 64;
 
-/// Opens the engines of a store that does not use RocksDB. Such a store starts no threads: all of its work runs on the
-/// calling task.
+/// Opens the engines of a state store that does not use RocksDB. Such a store starts no threads, and does all work on
+/// the calling task.
 pub trait EngineFactory: Send + Sync + 'static {
-    /// The store's name in error messages.
+    /// Returns the store's name for error messages.
     fn name(&self) -> String;
 
-    /// Opens the engine in use, as of its last durable write.
+    /// Opens the current engine, in the state of the last durable write.
     fn open_current(&self) -> Result<Arc<dyn Engine>, StoreError>;
 
-    /// Opens a checkpoint as the engine that replaces the one in use at [`Engine::take_over`].
+    /// Opens a checkpoint as a new engine, which replaces the current engine when [`Engine::activate`] is called.
     fn install(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError>;
 
-    /// Opens a checkpoint for reading, without changing anything in it.
+    /// Opens a checkpoint read-only.
     fn open_to_read(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError>;
 }
 
-/// An ordered map on a disk.
+/// A persistent, ordered key-value map.
 pub trait Engine: Send + Sync + 'static {
-    /// Writes the batch that `fill` builds, and makes it durable. After a crash either all of it is there or nothing.
+    /// Writes the batch that `fill` builds, atomically and durably.
     ///
-    /// `fill` adds something, each key once and in ascending order. The ranges that it deletes are deleted first.
+    /// `fill` must add at least one change, and must add each key at most once and in ascending order. Range deletions
+    /// take effect before the batch's other changes.
     fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError>;
 
-    /// The value of `key`.
+    /// Returns the value of `key`, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// The values of `keys`, in their order.
+    /// Returns the values of `keys`, in the same order.
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         keys.iter().map(|key| self.get(key)).collect()
     }
 
-    /// A cursor over the map as it is now, whatever is written later. It has no position until it seeks one.
+    /// Returns a cursor over a point-in-time view of the map, unaffected by later writes. The cursor has no position
+    /// until the first seek.
     fn cursor(&self) -> Box<dyn Cursor + '_>;
 
-    /// The same to read much of the map, which leaves no trace in a cache.
+    /// Returns a cursor for reading large parts of the map. Unlike [`Engine::cursor`], the cursor does not fill the
+    /// engine's cache.
     fn scan(&self) -> Box<dyn Cursor + '_> {
         self.cursor()
     }
 
-    /// A cursor for a short pass that leaves no trace in a cache. It may leave out the keys from `end` on, and so need not step over the
-    /// deleted rows that follow.
+    /// Returns a cursor for a short scan that does not fill the engine's cache. The cursor may omit the keys from `end`
+    /// on, which saves skipping over any deleted rows beyond `end`.
     fn scan_before(&self, _end: &[u8]) -> Box<dyn Cursor + '_> {
         self.cursor()
     }
 
-    /// Puts a copy of the map into `directory`, which must not exist. The map itself does not change.
+    /// Writes a copy of the map to `directory`, which must not exist yet. The map itself is unchanged.
     fn checkpoint(&self, directory: &Path) -> Result<(), StoreError>;
 
-    /// Calls `done` with a cursor over the map as it is at this call, in key order; on another thread, if threads are
-    /// used.
+    /// Calls `done` with a cursor over a point-in-time view of the map, taken during this call. An engine that uses
+    /// threads runs `done` on another thread.
     fn read_in_background(self: Arc<Self>, done: ReadJob);
 
-    /// Called with each batch that was written to a buffer in front of this engine, from where it comes here later.
+    /// Called for each batch that enters the write buffer in front of this engine, before a later flush writes the
+    /// changes here. Lets a test engine track unflushed changes.
     fn is_buffered(&self, _fill: &mut dyn FnMut(&mut dyn Batch)) {}
 
-    /// Called when the engine becomes the one in use.
+    /// Called when this engine replaces the previous engine, during the installation of a snapshot.
     fn take_over(&self) {}
 
-    /// Called when the engine is no longer needed: its directory is removed with the last handle.
+    /// Marks the engine as replaced, so that its directory is deleted when the last handle is dropped.
     fn retire(&self);
 
-    /// The reason why writes are about to stall, if they are: data is written faster than the disk takes it.
+    /// Returns a human-readable reason if writes are about to stall because the disk can't keep up, and `None`
+    /// otherwise.
     fn behind(&self) -> Option<String> {
         None
     }
 
-    /// Sizes, for metrics.
+    /// Returns the engine's size and write counters, for metrics.
     fn sizes(&self) -> Sizes;
 
-    /// Estimates what a compaction would leave of each of some ranges that cover all keys, in order. Rows for which
-    /// `is_replaced` holds count as deleted. A map that frees deleted rows at once has no ranges.
+    /// Splits the key space into ascending ranges, and estimates how much of each range would survive a compaction.
+    /// Rows for which `is_replaced` returns true count as deleted. An engine that frees deleted rows immediately
+    /// returns no ranges.
     fn estimate(
         &self,
         _is_replaced: &dyn Fn(&[u8]) -> bool,
@@ -89,108 +96,116 @@ pub trait Engine: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Pauses automatic compactions for as long as the result is kept, and waits for the one in progress.
+    /// Pauses automatic compactions until the returned guard is dropped, and waits for any running compaction to
+    /// finish.
     fn pause_compactions(&self) -> CompactionPause {
         CompactionPause::default()
     }
 
-    /// Compacts the beginning of the keys from `first` up to `end`. Returns the key at which to continue, if any.
+    /// Compacts a bounded initial part of the key range `first..end`. Returns the key at which to continue, or `None`
+    /// if the range is done.
     fn compact_step(&self, _first: &[u8], _end: &[u8]) -> Option<Vec<u8>> {
         None
     }
 
-    /// The most that such a step writes, in bytes, if the live rows take `live_bytes`.
+    /// Returns the maximum number of bytes that one [`Engine::compact_step`] writes, given that the live rows occupy
+    /// `live_bytes`.
     fn compaction_bytes(&self, _live_bytes: u64) -> u64 {
         0
     }
 
-    /// Pauses background work for which the disk has no space, or resumes it. Called several times a second.
+    /// Pauses background compactions while the disk lacks space for them, and resumes them otherwise. Called several
+    /// times per second.
     fn regulate(&self) {}
 
-    /// Checks that the store's files are there, as opening it would. A flush or a compaction may make this fail once.
+    /// Checks that all of the store's files exist, as opening the store would. A concurrent flush or compaction can
+    /// cause a transient failure.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     fn check_files(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Called after the last write: compactions end as soon as they can.
+    /// Called after the last write, to cancel running compactions as soon as possible.
     fn end_writes(&self) {}
 }
 
-/// Keeps automatic compactions paused until it is dropped.
+/// A guard that keeps automatic compactions paused until dropped.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct CompactionPause(Arc<()>);
 
 impl CompactionPause {
-    /// Returns true while a clone exists.
+    /// Returns true while a clone of this guard exists, which means that a caller wants compactions paused.
     pub(super) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
 }
 
-/// A range of keys with its size on disk, and an estimate of its live rows.
+/// A key range with its size on disk and an estimate of how much of the range is live data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RangeEstimate {
-    /// The first key.
+    /// The start of the key range, inclusive.
     pub first: Vec<u8>,
-    /// The end, exclusive.
+    /// The end of the key range, exclusive.
     pub end: Vec<u8>,
-    /// Bytes in table files.
+    /// The bytes that the range currently occupies in table files.
     pub bytes: u64,
-    /// Bytes that a compaction would leave.
+    /// The estimated bytes that the range would occupy after a compaction.
     pub live_bytes: u64,
-    /// Bytes of the live rows without compression.
+    /// The estimated uncompressed size of the range's live rows.
     pub live_raw_bytes: u64,
-    /// The part of what a compaction would free that comes from compressing live rows, which a flush does not do.
+    /// The bytes that a compaction would free by compressing live rows, as opposed to dropping deleted rows. Flushes
+    /// write rows uncompressed.
     pub compressible_bytes: u64,
-    /// Keys of a few of the live rows, chosen by size. One of them is deleted if much of the range is.
+    /// A sample of the live rows' keys, weighted by row size. If much of the range is deleted later, some sampled key
+    /// is probably deleted too, which shows that the estimate is stale.
     pub sampled_keys: Vec<Vec<u8>>,
 }
 
-/// Callback that gets a cursor over an unchanging view of the map.
+/// A callback that reads a point-in-time view of the map through a cursor, and returns an action to run afterwards.
 pub type ReadJob = Box<dyn FnOnce(&mut dyn Cursor) -> AfterRead + Send>;
 
-/// Runs after the view is released: whoever it notifies may close the store and open it again.
+/// An action that runs after a background read has released the engine, so that a caller which the action notifies can
+/// safely close and reopen the store.
 pub type AfterRead = Box<dyn FnOnce() + Send>;
 
-/// Changes that are written atomically.
+/// A set of changes that are written to an engine atomically.
 pub trait Batch {
-    /// Reads a little of the memory that these changes will touch, which come next.
+    /// Prefetches into the CPU cache the memory that the upcoming `mutations` will touch. This is only an optimization.
     fn read_ahead(&self, _mutations: &[Mutation]) {}
-    /// Writes a value.
+    /// Sets the value of `key`, overwriting any existing value.
     fn put(&mut self, key: &[u8], value: &[u8]);
-    /// Writes a value under a key that has none.
+    /// Sets the value of a key that the caller knows does not exist yet.
     fn insert(&mut self, key: &[u8], value: &[u8]) {
         self.put(key, value);
     }
-    /// Removes a value, if there is one.
+    /// Deletes `key`, if it exists.
     fn delete(&mut self, key: &[u8]);
-    /// Removes all values from `first` up to `end`, exclusive; `first` must be below `end`.
+    /// Deletes all keys in `first..end`. `first` must be less than `end`.
     fn delete_range(&mut self, first: &[u8], end: &[u8]);
 }
 
-/// A position in the map.
+/// A cursor that iterates over an engine's rows in key order.
 pub trait Cursor {
     /// Moves to the first key at or after `key`.
     fn seek(&mut self, key: &[u8]);
     /// Moves to the next key.
     fn next(&mut self);
-    /// Key and value at the position; `None` past the end, or after an error.
+    /// Returns the current key and value, or `None` past the last key or after an error.
     fn item(&self) -> Option<(&[u8], &[u8])>;
-    /// Returns an error if the cursor ended because of damage, and not at the end of the map.
+    /// Returns an error if the cursor stopped because a read failed rather than at the end of the map.
     fn status(&self) -> Result<(), StoreError>;
 }
 
-/// Size of the map in bytes.
+/// An engine's size on disk and write counters, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// Table files on the disk.
+    /// The total size of the table files on the disk.
     pub tables: u64,
-    /// What was written since the map was opened, before it is merged and written again.
+    /// The bytes that write batches have added since the engine was opened, excluding compactions.
     pub written: u64,
-    /// What merges have written since.
+    /// The bytes that compactions have written since the engine was opened.
     pub compacted: u64,
 }

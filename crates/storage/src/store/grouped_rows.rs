@@ -1,20 +1,22 @@
-//! An ordered map of whole keys in two levels.
+//! A two-level ordered map from encoded keys to buffered rows.
 //!
-//! Ids and terms come in random order, and each search in one tree of them would miss the processor's caches many times.
-//! Here a small tree of numbers finds the few rows of one kind and interface, and only those are compared as bytes.
+//! Message ids and search terms arrive in random order, so each lookup in one large tree would cause many CPU cache
+//! misses. Instead, a small tree keyed by the first four bytes finds the few rows of one kind and interface, and only
+//! those keys are compared byte by byte.
 
 use super::sorted_map::SortedMap;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// A key that needs no allocation of its own.
+/// A complete encoded key, stored inline to avoid a heap allocation.
 type WholeKey = SmallVec<[u8; 48]>;
 
 #[derive(Default)]
 pub(super) struct GroupedRows<V>(BTreeMap<u32, SortedMap<WholeKey, V>>);
 
-/// The first four bytes of a key, which sort as the keys do: its kind, and mostly the beginning of an interface's id.
+/// Returns the first four bytes of a key as a number that preserves key order. These bytes are the kind and, for most
+/// kinds, the start of an interface's id.
 fn group_of(key: &[u8]) -> u32 {
     u32::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
 }
@@ -24,7 +26,7 @@ impl<V: Default> GroupedRows<V> {
         self.0.get(&group_of(key))?.get(&WholeKey::from_slice(key))
     }
 
-    /// The first row at or after a key, or after it.
+    /// Returns the first row whose key satisfies the lower bound `from`.
     pub(super) fn next(&self, from: Bound<&[u8]>) -> Option<(&WholeKey, &V)> {
         let first = match from {
             Bound::Included(key) | Bound::Excluded(key) => group_of(key),
@@ -40,7 +42,8 @@ impl<V: Default> GroupedRows<V> {
         self.0.values().flat_map(SortedMap::iter)
     }
 
-    /// Adds, replaces or removes a row: `change` gets what was there.
+    /// Inserts, replaces or removes the row for `key`. `change` receives the old value and returns the new value, where
+    /// `None` means no row.
     pub(super) fn change(&mut self, key: &[u8], change: impl FnOnce(Option<V>) -> Option<V>) {
         let rows = self.0.entry(group_of(key)).or_default();
         rows.change(WholeKey::from_slice(key), change);
@@ -49,7 +52,7 @@ impl<V: Default> GroupedRows<V> {
         }
     }
 
-    /// Removes the rows from `first` up to `end`, and hands each to `gone`.
+    /// Removes the rows in the key range `first..end`, and passes each removed row to `gone`.
     pub(super) fn remove_range(
         &mut self,
         first: &[u8],

@@ -10,19 +10,19 @@ use std::fmt;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Time that a throttled scan works before it pauses.
+/// The time for which a throttled scan works between two pauses.
 const WORK: Duration = Duration::from_millis(5);
-/// Length of its pause, as a multiple of the time that it has worked.
+/// The length of a throttled scan's pause, as a multiple of the preceding work time.
 const PAUSE_FACTOR: u32 = 3;
-/// Its longest pause, so that it soon notices when it is canceled.
+/// The maximum pause of a throttled scan, so that the scan notices a cancellation promptly.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// The hash of every row, in key order, at one applied index.
+/// The hash of all rows of the state, in key order, at one applied index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateHash {
     /// The last applied index.
     pub index: u64,
-    /// XXH3, 128 bits.
+    /// The 128-bit XXH3 hash of the rows.
     pub hash: u128,
 }
 
@@ -32,7 +32,8 @@ impl fmt::Display for StateHash {
     }
 }
 
-/// Hashes rows in key order. Raft's own rows are left out: a term's blank entries do not change the state.
+/// Hashes the state's rows in key order. Callers leave out Raft's metadata rows, so that a new leader's blank entry
+/// does not change the hash.
 #[derive(Default)]
 pub struct StateHasher(Xxh3);
 
@@ -43,7 +44,8 @@ impl StateHasher {
         Self::default()
     }
 
-    /// Adds the next row. Lengths are hashed too, so that two different lists of rows never look the same.
+    /// Adds the next row to the hash. The lengths are hashed too, so that different lists of rows never produce the
+    /// same input bytes.
     pub fn row(&mut self, key: &[u8], value: &[u8]) {
         for part in [key, value] {
             self.0.update(&(part.len() as u64).to_le_bytes());
@@ -51,14 +53,14 @@ impl StateHasher {
         }
     }
 
-    /// The hash of all rows added.
+    /// Returns the hash of all rows added so far.
     #[must_use]
     pub fn finish(&self) -> u128 {
         self.0.digest128()
     }
 }
 
-/// Limits a scan to a quarter of its thread's time, and so of one core and of the disk's throughput.
+/// Limits a scan to a 25% duty cycle, and thereby to a quarter of one core and of the disk's throughput.
 pub(crate) struct Throttle {
     resumed: Instant,
 }
@@ -84,7 +86,8 @@ impl Throttle {
     }
 }
 
-/// Hashes all rows that `cursor` sees; `None` if the result is no longer wanted.
+/// Hashes all rows of the state through `cursor`. `is_wanted` is called before each row; if it returns false, the scan
+/// stops and returns `None`.
 pub(crate) fn hash(
     cursor: &mut dyn Cursor,
     mut is_wanted: impl FnMut() -> bool,

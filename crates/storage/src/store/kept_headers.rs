@@ -1,4 +1,4 @@
-//! Reads the header values that an interface keeps with the records of its messages.
+//! Reads kept headers: the header values that an interface retains with the records of finished messages.
 
 use super::engine::Cursor;
 use super::{StateStore, keys};
@@ -6,11 +6,11 @@ use crate::error::StoreError;
 use ordo_core::{BodyId, Header, InterfaceId, Key, Record, Row, Sequence, merge_headers};
 
 impl StateStore {
-    /// Every header value that is still stored of a finished message, in its body or as a kept header. As in the search
-    /// index, that includes values that a stage has replaced.
+    /// Returns every header value that is still stored for a finished message, either in the message's body or as a
+    /// kept header. Like the search index, this includes values that a stage has replaced.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn stored_headers(
         &self,
         interface: InterfaceId,
@@ -27,11 +27,12 @@ impl StateStore {
         Ok(headers)
     }
 
-    /// The kept headers of a message; `body` comes from its slot, record or dead letter. A copy has those of its origin,
-    /// for as long as that has a record, and then its own.
+    /// Returns the headers that the interface retains with a message's record. `body` comes from the message's slot,
+    /// record or dead letter. For a copy, the origin's kept headers come first, as long as the origin's record exists,
+    /// and the copy's own are merged over them.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn kept_headers(
         &self,
         interface: InterfaceId,

@@ -1,14 +1,15 @@
-//! Keys of the state store. Their encoding is permanent.
+//! The keys of the state store. Their encoding must never change.
 //!
 //! A key is a kind byte followed by its parts, in the order of [`Key`]'s fields and with numbers in big-endian, so that
-//! the bytes sort as the keys do. The loader depends on that order: an interface's configuration comes before its
-//! quarantine, that before its counters, those before its slots, and slots and records come in sequence order. The gaps
-//! between kinds are for later additions; a retired kind byte is never used again.
+//! the bytes sort as the keys do. The loader depends on that order: an interface's configuration comes first, followed
+//! by the quarantine, the counters and the slots, and both slots and records are in sequence order. The gaps between
+//! kinds are for later additions; a retired kind byte is never used again.
 //!
-//! | kind | key | bytes after the kind |
+//! | kind | key | parts after the kind, with their sizes in bytes |
 //! | --- | --- | --- |
-//! | `00` | (the last applied log id; no row of the state) | |
-//! | `01` | (the last applied membership; no row of the state) | |
+//! | `00` | (the last applied log id; Raft metadata) | |
+//! | `01` | (the last applied membership; Raft metadata) | |
+//! | `02` | (the lineage of leaders; Raft metadata) | |
 //! | `10` | clock | |
 //! | `11` | feature level | |
 //! | `12` | watch hours | |
@@ -20,9 +21,12 @@
 //! | `19` | grants | identity |
 //! | `1a` | denied serial | serial number |
 //! | `1c` | breaker | dependency 8 |
+//! | `1d` | prefix owner | destination, a space, prefix |
 //! | `20` | config | interface 16 |
 //! | `22` | restored | interface 16 |
+//! | `23` | repairs | interface 16 |
 //! | `24` | quarantine | interface 16 |
+//! | `26` | final rejections | interface 16 |
 //! | `28` | counters | interface 16 |
 //! | `2c` | hours | interface 16 |
 //! | `2d` | term hours | interface 16 |
@@ -34,6 +38,7 @@
 //! | `3d` | order | interface 16, order 16 |
 //! | `3e` | order item | interface 16, order 16, item 4 |
 //! | `40` | dead letter | interface 16, sequence 8, then `00`, or `01` and destination 1 |
+//! | `48` | listed rejection | as for a dead letter |
 //! | `50` | slot | interface 16, sequence 8 |
 //! | `58` | unreceived answer | interface 16, sequence 8 |
 //! | `5a` | rejected message | interface 16, sequence 8 |
@@ -41,12 +46,13 @@
 //! | `5d` | later edits | interface 16, sequence 8 |
 //! | `5e` | edits | interface 16, sequence 8 |
 //! | `5f` | kept body | interface 16, sequence 8 |
-//! | `60` | payload | interface 16, sequence 8; of an edit then its number 2 |
+//! | `60` | payload | interface 16, sequence 8; for an edit, then the edit's number 2 |
 //! | `64` | order part | interface 16, order 16, item 4 |
-//! | `68` | headers | interface 16, sequence 8, row 1; of an edit `ff` and its number 2 before the row |
+//! | `68` | headers | interface 16, sequence 8, row 1; for an edit, `ff` and the edit's number 2 before the row |
 //! | `70` | record | interface 16, sequence 8 |
 //! | `78` | event | interface 16, sequence 8, log index 8, number 4 |
 //! | `79` | fingerprint | interface 16, sequence 8 |
+//! | `79` | reply | interface 16, sequence 8, destination 1 |
 //! | `7a` | term | interface 16, hour 4, term 16, sequence 8 |
 //! | `7b` | kept headers | interface 16, sequence 8, log index 8, number 4 |
 //! | `7c` | stored id | interface 16, message id 16, contents 8 |
@@ -59,16 +65,17 @@ use ordo_core::{
 };
 use uuid::Uuid;
 
-/// The last applied log id. This row and the membership belong to Raft and not to the state, so the state hash leaves
-/// them out, although replicas differ only in the time at which they write them.
+/// The key of the last applied log id. This row and the membership are Raft metadata rather than state, so the state
+/// hash excludes them, although replicas differ only in when they write these rows.
 pub(crate) const APPLIED: &[u8] = &[0x00];
-/// The last applied membership.
+/// The key of the last applied Raft membership.
 pub(crate) const MEMBERSHIP: &[u8] = &[0x01];
-/// The leaders of the applied entries, from feature level 7 on. Replicas may differ in how far it reaches back.
+/// The key of the row that records which leader wrote which applied entries, from feature level 7 on. Replicas may
+/// differ in how far back the row reaches.
 pub(crate) const LINEAGE: &[u8] = &[0x02];
-/// First byte of the state's own rows.
+/// The inclusive lower bound of the state's keys. Lower keys hold Raft metadata.
 pub const STATE_FROM: &[u8] = &[0x10];
-/// End of the state's rows, exclusive.
+/// The exclusive upper bound of the state's keys.
 pub(crate) const STATE_TO: &[u8] = &[0xff];
 
 pub(crate) const CLOCK: u8 = 0x10;
@@ -119,7 +126,7 @@ pub(crate) const STORED_ID: u8 = 0x7c;
 pub(crate) const WATCH: u8 = 0x80;
 pub(crate) const AUDIT: u8 = 0x88;
 
-/// The kinds of rows that an interface has.
+/// The key kinds whose rows belong to an interface.
 pub(crate) const OF_INTERFACES: &[u8] = &[
     CONFIG,
     RESTORED,
@@ -156,7 +163,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     STORED_ID,
 ];
 
-/// The kinds of an interface's rows whose keys have a name or an id of the user's in them; the others have short ones.
+/// The key kinds of an interface that contain a user-supplied name, key or id, and can therefore be long.
 pub(crate) const WITH_NAMES: &[u8] = &[
     PRODUCER,
     DESTINATION_HOLD,
@@ -166,7 +173,8 @@ pub(crate) const WITH_NAMES: &[u8] = &[
     ORDER_PART,
 ];
 
-/// The kinds of rows that are only written before a flush: until then the state in memory is ahead of them.
+/// The key kinds that mirror the in-memory state. Their rows are written only before a flush, and may be stale in
+/// between.
 pub const OF_MEMORY: &[u8] = &[
     CLOCK,
     BREAKER,
@@ -178,28 +186,29 @@ pub const OF_MEMORY: &[u8] = &[
     SLOT,
 ];
 
-/// Marks a dead letter that failed in a stage, for all destinations.
+/// The tag in the key of a dead letter that failed in a stage, and so applies to all destinations.
 const NO_DESTINATION: u8 = 0x00;
-/// Marks a dead letter of one destination, whose number follows.
+/// The tag in the key of a dead letter for a single destination. The destination's number follows.
 const ONE_DESTINATION: u8 = 0x01;
 
-/// Marks headers of an edit, whose number follows. No header row has this number.
+/// The tag in the key of an edited message's headers. The edit's number follows. The tag is unambiguous because no
+/// header row has the number 255.
 const EDITED: u8 = 0xff;
 
-/// Longer than the part of any key after its sequence; all ones, so that it sorts behind all of them.
+/// A suffix that sorts after everything that can follow the sequence in a key, used to build exclusive range ends.
 const AFTER_SEQUENCE: [u8; 16] = [0xff; 16];
 
-/// The bytes are not a valid key.
+/// The error for bytes that are not a valid key of the state store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a key of kind {kind:#04x} with {length} bytes is unknown to this version")]
 pub struct KeyError {
-    /// The first byte; 0 for an empty key.
+    /// The key's first byte, which is the kind, or 0 for an empty key.
     pub kind: u8,
     /// The key's length.
     pub length: usize,
 }
 
-/// Replaces the contents of `out` by the encoded `key`.
+/// Encodes `key` into `out`, replacing the buffer's contents.
 pub fn encode(key: &Key, out: &mut Vec<u8>) {
     out.clear();
     match key {
@@ -263,7 +272,7 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Edits(id, at) => sequence(out, EDITS, *id, *at),
         Key::KeptBody(id, at) => sequence(out, KEPT_BODY, *id, *at),
         Key::Fingerprint(id, at) => sequence(out, FINGERPRINT, *id, *at),
-        // Among the fingerprints, so that forgetting needs no further range deletion.
+        // Replies share the fingerprints' kind byte, so that one range deletion removes both when old messages expire.
         Key::Reply(id, at, number) => {
             sequence(out, FINGERPRINT, *id, *at);
             out.push(number.0);
@@ -345,10 +354,11 @@ fn dead_letter(out: &mut Vec<u8>, kind: u8, id: InterfaceId, key: DeadLetterKey)
     }
 }
 
-/// Reads a key.
+/// Decodes a key.
 ///
 /// # Errors
-/// When [`encode`] can't have written the bytes: the store is damaged, or was written by a later version.
+/// If the bytes are not a possible output of [`encode`], because the store is corrupt or was written by a later
+/// version.
 pub fn decode(bytes: &[u8]) -> Result<Key, KeyError> {
     let error = KeyError {
         kind: bytes.first().copied().unwrap_or_default(),
@@ -452,7 +462,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
     })
 }
 
-/// The part of a key that is not decoded yet.
+/// A parser over the bytes of a key that have yet to be decoded.
 struct KeyReader<'a>(&'a [u8]);
 
 impl KeyReader<'_> {
@@ -506,8 +516,7 @@ impl KeyReader<'_> {
     }
 }
 
-/// Replaces the two buffers by the bounds of all keys of one kind, interface and sequence, the end exclusive. With
-/// `through` above `from` the range covers all sequences in between.
+/// Returns the half-open range of the keys of one kind and interface whose sequences are in `from..=through`.
 pub(crate) fn sequence_range(
     kind: u8,
     id: InterfaceId,
@@ -522,7 +531,7 @@ pub(crate) fn sequence_range(
     (first, end)
 }
 
-/// The bounds of all keys of one kind and interface, the end exclusive.
+/// Returns the half-open range of all keys of one kind and interface.
 pub(crate) fn interface_range(kind: u8, id: InterfaceId) -> (Vec<u8>, Vec<u8>) {
     let mut first = Vec::with_capacity(24);
     let mut end = Vec::with_capacity(24);
@@ -534,7 +543,8 @@ pub(crate) fn interface_range(kind: u8, id: InterfaceId) -> (Vec<u8>, Vec<u8>) {
     (first, end)
 }
 
-/// The sequence in a key of a kind that has one, without decoding the rest.
+/// Extracts the interface and the sequence from an encoded key, without decoding the rest. The key's kind must have
+/// both parts.
 pub(crate) fn sequence_of(bytes: &[u8]) -> Option<(InterfaceId, Sequence)> {
     let mut rest = KeyReader(bytes.get(1..)?);
     let id = InterfaceId(Uuid::from_bytes(rest.array()?));

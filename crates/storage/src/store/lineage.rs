@@ -1,7 +1,8 @@
-//! Records which leader wrote which of the applied entries, so that two histories can be told apart without their logs.
+//! Records which leader wrote which applied entries, so that diverged histories can be detected without comparing logs.
 //!
-//! Suppose that this node has applied entries 1 to 89 from term 5 and 90 to 500 from term 6. A node that has applied entry
-//! 95 from term 5 is then not merely behind, and a snapshot would destroy what only it has.
+//! Suppose that this node has applied entries 1 to 89 from term 5 and 90 to 500 from term 6. A node that has applied
+//! entry 95 from term 5 has then diverged rather than fallen behind, and sending that node a snapshot would destroy
+//! data that exists nowhere else.
 
 use super::meta::{Applied, LogIdRow};
 use crate::types::{Entry, EntryPayload, LeaderId, LogId};
@@ -9,19 +10,20 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Most leaders that are kept. Nothing is known about the entries of earlier ones.
+/// The maximum number of leaders that a lineage remembers. Nothing is known about the entries of earlier leaders.
 const LEADERS_MAX: usize = 4_096;
 
-/// The last leaders, oldest first and without gaps. Cheap to clone.
+/// The most recent leaders whose entries were applied, oldest first and without gaps. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage(pub(super) Arc<Vec<Tenure>>);
 
-/// The entries of one leader. This is also the stored form, which is permanent.
+/// The run of applied entries that one leader wrote. This is also the stored format, which must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tenure {
     first: LogIdRow,
-    /// A hash of its first entry with commands, which has the time. A reverted node can win the same term again, and
-    /// then writes other entries under the same ids.
+    /// A hash of the leader's first entry with commands, which includes a timestamp. The hash is needed because a node
+    /// that was reverted to an older disk image can win the same term again, and then writes different entries under
+    /// the same log ids.
     fingerprint: Option<u64>,
 }
 
@@ -31,7 +33,7 @@ impl Tenure {
     }
 }
 
-/// Returns true if no log can have both entries. Along a log, leaders never go back.
+/// Returns true if no valid Raft log can contain both entries, given that leader ids never decrease along a log.
 #[must_use]
 pub fn exclude_each_other(one: LogId, other: LogId) -> bool {
     (one.index <= other.index && one.leader_id > other.leader_id)
@@ -39,7 +41,7 @@ pub fn exclude_each_other(one: LogId, other: LogId) -> bool {
 }
 
 impl Lineage {
-    /// The hash of a leader's first entry with commands, if that is known.
+    /// Returns the hash of `leader`'s first entry with commands, if known.
     #[must_use]
     pub fn fingerprint(&self, leader: LeaderId) -> Option<u64> {
         let place = self
@@ -50,7 +52,7 @@ impl Lineage {
 }
 
 impl Applied {
-    /// Makes `entry` the last one.
+    /// Records `entry` as the last applied entry, and updates the lineage of leaders.
     pub(crate) fn advance(&mut self, entry: &Entry) {
         let id = entry.log_id;
         let tenures = &mut self.lineage.0;
@@ -78,7 +80,8 @@ impl Applied {
         }
     }
 
-    /// Returns true if the entry `id`, whose leader has this `fingerprint`, is certainly from another history.
+    /// Returns true if the entry `id` certainly belongs to a history that has diverged from this node's. `fingerprint`
+    /// is the hash of the first entry with commands from `id`'s leader in that history, if known.
     #[must_use]
     pub fn contradicts(&self, id: LogId, fingerprint: Option<u64>) -> bool {
         let Some(last) = self.last_log_id else {
@@ -86,7 +89,7 @@ impl Applied {
         };
         let tenures = &self.lineage.0;
         let begun = tenures.partition_point(|tenure| tenure.first().index <= id.index);
-        // The known entry whose index is nearest to that of `id`.
+        // Find the entry of this node's history whose index is closest to the index of `id`.
         let nearest = match tenures[..begun].last() {
             Some(tenure) => LogId::new(tenure.first().leader_id, id.index.min(last.index)),
             None => tenures.first().map_or(last, Tenure::first),

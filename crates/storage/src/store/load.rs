@@ -1,7 +1,7 @@
-//! Reads back, in key order, the rows that make up the state in memory.
+//! Reads the rows that make up the in-memory state, in key order.
 //!
-//! Bodies and the rows that answer queries may be far larger than the rest, and stay on the disk. Keys begin with their
-//! kind, so the cursor seeks past these rows without reading them.
+//! Message bodies and the rows that only queries read can be far larger than the rest, and stay on the disk. Keys begin
+//! with their kind, so the cursor seeks past those rows without reading them.
 
 use super::codec;
 use super::engine::Cursor;
@@ -10,14 +10,15 @@ use crate::error::StoreError;
 use ordo_core::{InterfaceId, Key, Row, Sequence};
 use std::collections::BTreeMap;
 
-/// An iterator over those rows.
+/// An iterator over the stored rows that are loaded into the in-memory state.
 ///
-/// It skips the rows that stay in the store: payloads, headers, events and what people look for, and records too old to
-/// be known for deduplication, which may be many more than the rest.
+/// The iterator skips the rows that stay on disk, which can far outnumber the rest: payloads, headers, events, the
+/// search index, and the records of messages that are too old for deduplication.
 pub(crate) struct StateRows<'a> {
     cursor: Box<dyn Cursor + 'a>,
     directory: String,
-    /// First known record of each interface.
+    /// For each interface, the sequence of the oldest finished message that is still remembered for deduplication.
+    /// Older records are not loaded.
     known_from: BTreeMap<InterfaceId, Sequence>,
     damage: Option<String>,
     done: bool,
@@ -35,7 +36,7 @@ impl<'a> StateRows<'a> {
         }
     }
 
-    /// Returns an error if the iteration ended because of damage.
+    /// Returns an error if the iteration stopped early because a row could not be read or decoded.
     pub(crate) fn finish(self) -> Result<(), StoreError> {
         match self.damage {
             Some(what) => Err(StoreError::Damage {
@@ -46,7 +47,7 @@ impl<'a> StateRows<'a> {
         }
     }
 
-    /// The key at which to go on instead of reading the row at `key`; `None` to read it.
+    /// Returns the key to seek to if the row at `key` is not loaded into memory, or `None` if the row must be read.
     fn beyond(&self, key: &[u8]) -> Option<Vec<u8>> {
         match *key.first()? {
             keys::PAYLOAD | keys::ORDER_PART | keys::HEADERS => Some(vec![keys::RECORD]),

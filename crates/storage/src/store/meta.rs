@@ -1,7 +1,8 @@
-//! Raft's own rows in the state store: the last applied entry, the membership and the lineage.
+//! Raft's metadata rows in the state store: the last applied entry, the membership, and the lineage of leaders.
 //!
-//! They are flushed in the same atomic batch as the state, so after a crash they name exactly the entry after which the
-//! log must be replayed. Their stored forms are our own, so that a new openraft cannot change the meaning of old data.
+//! These rows are flushed in the same atomic batch as the state, so after a crash they name exactly the entry after
+//! which the log must be replayed. Ordo defines the stored formats itself, so that an openraft upgrade cannot change
+//! the meaning of old data.
 
 use super::engine::Engine;
 use super::keys;
@@ -14,25 +15,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The last applied entry and membership.
+/// The Raft metadata of the applied state: the last entry, the membership, and the lineage of leaders.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// The last entry; `None` before the first.
+    /// The id of the last applied entry, or `None` if no entry has been applied.
     pub last_log_id: Option<LogId>,
-    /// The last membership.
+    /// The last applied membership.
     pub membership: StoredMembership,
-    /// The leaders of the entries.
+    /// The record of which leader wrote which applied entries.
     pub lineage: Lineage,
 }
 
 impl Applied {
-    /// The last entry's index; 0 before the first.
+    /// Returns the last applied index, or 0 if no entry has been applied.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.last_log_id.map_or(0, |log_id| log_id.index)
     }
 
-    /// Index of the entry that set the membership, which is never later than the last one; 0 before the first.
+    /// Returns the index of the entry that set the membership, or 0 if there is none. Never exceeds the last applied
+    /// index.
     fn membership_index(&self) -> u64 {
         self.membership.log_id().map_or(0, |log_id| log_id.index)
     }
@@ -45,7 +47,7 @@ impl Applied {
     }
 }
 
-/// The stored form of a log id, which is permanent.
+/// The stored format of a log id, which must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogIdRow {
     term: u64,
@@ -76,11 +78,11 @@ impl From<LogIdRow> for LogId {
     }
 }
 
-/// The stored form of a membership, which is permanent.
+/// The stored format of a Raft membership, which must never change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct MembershipRow {
     log_id: Option<LogIdRow>,
-    /// One set of voters, or two while the membership changes.
+    /// The set of voters, or both the old and the new set during joint consensus.
     configs: Vec<BTreeSet<u64>>,
     nodes: BTreeMap<u64, Member>,
 }
@@ -100,8 +102,10 @@ impl From<&StoredMembership> for MembershipRow {
 }
 
 impl MembershipRow {
+    /// Converts the stored row to openraft's membership type.
+    ///
     /// # Errors
-    /// If a voter is not among the nodes, which can't have been stored.
+    /// If a voter is missing from `nodes`, which means that the row is corrupt.
     pub(crate) fn membership(self) -> Result<StoredMembership, String> {
         let membership =
             Membership::new(self.configs, self.nodes).map_err(|error| error.to_string())?;
@@ -112,7 +116,7 @@ impl MembershipRow {
     }
 }
 
-/// Rows to write so that a store with `before` holds `after`.
+/// Returns the Raft metadata rows, as keys and values, that must be written to update a store from `before` to `after`.
 pub(crate) fn rows(
     before: &Applied,
     after: &Applied,
@@ -142,14 +146,15 @@ pub(crate) fn rows(
             encode_fields(&MembershipRow::from(&after.membership), row)
         });
     }
-    // An earlier version would go on applying entries without updating the row.
+    // Store the lineage only from level 7 on. An older Ordo version would keep applying entries without updating the
+    // row, leaving the row stale.
     if level >= FeatureLevel::V7 {
         put(keys::LINEAGE, &|row| encode_fields(&*after.lineage.0, row));
     }
     rows
 }
 
-/// Reads the last applied entry and membership.
+/// Reads the last applied entry, the membership and the lineage from `engine`. `directory` names the store in errors.
 pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<Applied, StoreError> {
     let damage = |what: String| StoreError::Damage {
         directory: directory.to_owned(),

@@ -1,7 +1,7 @@
 //! Reads the rows that answer queries: records, events, the search index, the watch log and the audit log.
 //!
-//! Apply writes these rows when the event happens and never reads them back. The history therefore grows on the disk
-//! and not in memory, and a long query can run on another thread without delaying apply.
+//! Apply writes these rows and never reads them back. The history therefore grows on the disk and not in memory, and a
+//! long query can run on another thread without delaying apply.
 
 use super::engine::Cursor;
 use super::{StateStore, keys};
@@ -13,24 +13,25 @@ use ordo_core::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What to look up in the search index of one interface.
+/// A lookup of several terms in the search index of one interface.
 #[derive(Clone, Debug)]
 pub struct TermLookup {
-    /// The interface.
+    /// The interface whose index is searched.
     pub interface: InterfaceId,
-    /// The parts of its index, in ascending order.
+    /// The hours to search, in ascending order. The index is partitioned by hour.
     pub hours: Vec<u32>,
-    /// A message needs one of these.
+    /// The search terms. A message matches if it has at least one of them.
     pub terms: Vec<IndexKey>,
-    /// Only later sequences are wanted.
+    /// Only messages with a sequence above this value match.
     pub after: Sequence,
 }
 
 impl StateStore {
-    /// The record of a message that is finished for every destination; `None` if it is unfinished or forgotten.
+    /// Returns the record of a message that every destination has passed, or `None` if the message is unfinished or the
+    /// record has expired.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn record(
         &self,
         interface: InterfaceId,
@@ -42,10 +43,11 @@ impl StateStore {
         })
     }
 
-    /// What an order that came in parts was finished with; `None` for other messages, and once its record is gone.
+    /// Returns the fingerprint with which a multipart order was finished, against which the leader compares later calls
+    /// about the order. Returns `None` for other messages, and once the message's record has expired.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn fingerprint(
         &self,
         interface: InterfaceId,
@@ -57,10 +59,10 @@ impl StateStore {
         })
     }
 
-    /// A destination's last reply to a message that was not a plain acceptance.
+    /// Returns the last reply, other than a plain acceptance, that a destination's receiver gave to a message.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn reply(
         &self,
         interface: InterfaceId,
@@ -75,10 +77,10 @@ impl StateStore {
         )
     }
 
-    /// Unusual events in a message's life, in order.
+    /// Returns the history events of a message, oldest first. Only unusual events are recorded.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn events(
         &self,
         interface: InterfaceId,
@@ -101,11 +103,11 @@ impl StateStore {
         })
     }
 
-    /// Messages of an interface that have a term, after a sequence and in order, at most `limit`. What was forgotten may
-    /// be among them.
+    /// Returns the first `limit` sequences above `after` that the interface's search index lists under `term`, in
+    /// ascending order. The result may include messages whose records have expired.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn messages_with(
         &self,
         interface: InterfaceId,
@@ -131,7 +133,8 @@ impl StateStore {
                 {
                     if let Key::Term(.., sequence) = self.decode(key, value)?.0 {
                         found.insert(sequence);
-                        // What follows in this hour came later still.
+                        // The result is full and this sequence did not make the cut. The remaining sequences of this
+                        // hour are even higher.
                         if found.len() > limit && found.pop_last() == Some(sequence) {
                             break;
                         }
@@ -144,12 +147,14 @@ impl StateStore {
         })
     }
 
-    /// Like [`StateStore::messages_with`], for many interfaces and terms with one cursor. For each lookup it returns the
-    /// first `limit` sequences, each with the lowest position of a term that it has. Once `limit` messages are found in all,
-    /// the remaining lookups get no result.
+    /// Like [`StateStore::messages_with`], but for many interfaces and terms with one cursor.
+    ///
+    /// Returns one map per lookup, from each of the first `limit` matching sequences to the position in `terms` of the
+    /// first term that matches. Once `limit` messages have been found in total, the remaining lookups are skipped and
+    /// get no map.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn messages_with_any(
         &self,
         lookups: &[TermLookup],
@@ -175,7 +180,8 @@ impl StateStore {
                         &Key::Term(lookup.interface, hour, term, lookup.after.next()),
                         &mut from,
                     );
-                    // The ranges ascend, so a cursor that is not before this one is at its first row or beyond it.
+                    // The key ranges are visited in ascending order, so the seek can be skipped if the cursor is
+                    // already at or beyond `from`.
                     if !is_placed || cursor.item().is_some_and(|(key, _)| key < from.as_slice()) {
                         cursor.seek(&from);
                         is_placed = true;
@@ -187,7 +193,8 @@ impl StateStore {
                         if let Key::Term(.., sequence) = self.decode(key, value)?.0 {
                             let lowest = found.entry(sequence).or_insert(position);
                             *lowest = usize::min(*lowest, position);
-                            // What follows in this range came later still.
+                            // The result is full and this sequence did not make the cut. The remaining sequences for
+                            // this hour and term are even higher.
                             if found.len() > limit
                                 && found.pop_last().is_some_and(|(last, _)| last == sequence)
                             {
@@ -208,11 +215,12 @@ impl StateStore {
         })
     }
 
-    /// What the log decided about messages, in order: each row with its entry's index and the number of its first event
-    /// there, from such a place on, at most `limit` rows.
+    /// Returns up to `limit` rows of the watch log, which records the message events that each log entry caused,
+    /// starting at the position `(index, event)`. Each row comes with its log index and the number of the row's first
+    /// event within that entry.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn watched(
         &self,
         (index, event): (u64, u32),
@@ -226,10 +234,11 @@ impl StateStore {
         })
     }
 
-    /// The time after which every finished message has the terms of its outcomes; `None` if there is no such time yet.
+    /// Returns the cluster time after which the outcome of every finished message is in the search index, or `None` if
+    /// outcomes are not indexed yet.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn outcomes_indexed_after(&self) -> Result<Option<ClusterTime>, StoreError> {
         Ok(match self.get(&Key::OutcomesIndexedAfter)? {
             Some(Row::OutcomesIndexedAfter(time)) => Some(time),
@@ -237,10 +246,10 @@ impl StateStore {
         })
     }
 
-    /// The first log entry of which a watch still has everything.
+    /// Returns the log index from which the watch log is still complete. Events of earlier entries may have expired.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn watched_from(&self) -> Result<u64, StoreError> {
         Ok(match self.get(&Key::WatchHours)? {
             Some(Row::Hours(hours)) => hours.first().map_or(0, |first| first.from.0),
@@ -248,10 +257,10 @@ impl StateStore {
         })
     }
 
-    /// What operators did after the row of this number, in order, at most `limit` rows.
+    /// Returns up to `limit` audit log rows with numbers above `after`, in order and each with its number.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn audit_rows(&self, after: u64, limit: usize) -> Result<Vec<(u64, AuditRow)>, StoreError> {
         let from = Key::Audit(after.saturating_add(1));
         self.rows_from(&from, limit, |key, row| match (key, row) {
@@ -260,7 +269,8 @@ impl StateStore {
         })
     }
 
-    /// Rows from a key on, for as long as `take` takes them.
+    /// Reads up to `limit` rows in key order starting at `from`, and maps each with `take`. Stops at the first row for
+    /// which `take` returns `None`.
     fn rows_from<T>(
         &self,
         from: &Key,
@@ -289,7 +299,7 @@ impl StateStore {
     }
 }
 
-/// A key behind an interface's search index.
+/// Returns an exclusive upper bound for the keys of an interface's search index.
 fn end_of_terms(interface: InterfaceId) -> Vec<u8> {
     let last = Key::Term(
         interface,

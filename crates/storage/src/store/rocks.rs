@@ -1,8 +1,8 @@
 //! Implements the state store's engine with RocksDB.
 //!
-//! There is one column family, and neither a write-ahead log nor a memtable in use: the Raft log provides durability,
-//! and what changes is buffered in front of this. A batch becomes a table file, which RocksDB takes as a whole or not at
-//! all.
+//! The database has one column family, and uses neither a write-ahead log nor a memtable: the Raft log provides
+//! durability, and `WriteBuffer` buffers the changes. Each write batch becomes a table (SST) file, which RocksDB
+//! ingests atomically.
 
 mod compaction;
 mod estimate;
@@ -27,43 +27,45 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// Name of a table file in the making. RocksDB gives it another one when it takes it.
+/// The name of the table file that a flush is writing. RocksDB assigns a numbered name when it ingests the file.
 pub(super) const NEW_TABLE: &str = "new.sst";
-/// Size of the cache for blocks, including the index and filter blocks of all files.
+/// The size of RocksDB's block cache, which also holds the index and filter blocks of all files.
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 const BLOCK_BYTES: usize = 16 << 10;
 const OPEN_FILES_MAX: i32 = 512;
-/// Numbers of level 0 files at which a compaction begins, ingest is refused, and writes wait until there are fewer.
-/// Writes already on their way when ingest is refused must not come near the last one.
+/// The number of level 0 files at which a compaction starts. At `LEVEL_ZERO_BACKPRESSURE` files, new messages are
+/// refused, and at `LEVEL_ZERO_MAX`, flushes block. The gap between those two must be wide enough for the writes that
+/// are already in flight.
 const LEVEL_ZERO_FILES: i32 = 8;
 const LEVEL_ZERO_BEHIND: u64 = 24;
 const LEVEL_ZERO_MAX: u64 = 64;
-/// Time after which a write that waits counts them again.
+/// The interval at which a blocked flush rechecks the number of level 0 files.
 const COUNTED_EVERY: Duration = Duration::from_millis(100);
 const BACKGROUND_JOBS: i32 = 2;
 const INFO_LOG_BYTES: usize = 1 << 20;
 const INFO_LOG_FILES: usize = 2;
-/// Bytes that a scan of the whole store reads ahead.
+/// RocksDB's readahead size for scans of the whole store.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// An open RocksDB directory.
+/// The engine for one open RocksDB database.
 pub(crate) struct RocksEngine {
-    // Declared before `directory`, so that RocksDB is closed before the directory may go.
+    // Declared before `directory`, so that the database is closed before dropping `directory` can delete the files.
     db: DB,
-    /// For new table files.
+    /// The options for writing new table files.
     options: Options,
     directory: Directory,
     written: Arc<AtomicU64>,
     counting: Options,
-    /// Free disk space that an automatic compaction has to leave, in bytes.
+    /// The disk space that must remain free during an automatic compaction, in bytes.
     margin_bytes: u64,
-    /// True while automatic compactions are paused, for lack of it or on request.
+    /// True while automatic compactions are paused, either for lack of disk space or on request.
     paused: Mutex<bool>,
     pause: CompactionPause,
     _open: Open,
 }
 
-/// The directory of the table files. Dropping this removes the directory if the store was retired.
+/// The directory of a database's table files. Dropping this value deletes the directory if the store was retired, that
+/// is, replaced by a snapshot.
 struct Directory {
     path: PathBuf,
     retired: AtomicBool,
@@ -74,7 +76,7 @@ impl Drop for Directory {
         if *self.retired.get_mut()
             && let Err(error) = fs::remove_dir_all(&self.path)
         {
-            // The next start will try again.
+            // A warning is enough, because the next start deletes leftover directories.
             tracing::warn!(folder = %self.path.display(), %error, "cannot remove a replaced state directory yet");
         }
     }
@@ -83,19 +85,19 @@ impl Drop for Directory {
 /// Resources shared by all RocksDB directories that a process opens.
 pub(crate) struct RocksShared {
     cache: Cache,
-    /// Bytes written to all of them, before they are merged and written again.
+    /// The bytes that flushes have written to all of the databases, excluding compactions.
     written: Arc<AtomicU64>,
-    /// Options with RocksDB's own counters, which all copies of them share.
+    /// The base options, which own RocksDB's statistics object. All clones of these options share the same counters.
     counting: Options,
-    /// Free disk space that an automatic compaction has to leave, in bytes.
+    /// The disk space that must remain free during an automatic compaction, in bytes.
     margin_bytes: u64,
     _open: Open,
 }
 
 impl RocksShared {
     pub(crate) fn new(margin_bytes: u64) -> Self {
-        // RocksDB would allocate 70 MiB for each file that a compaction begins, however little it writes to it. That is
-        // in no budget, and an attempt that fails fills the disk for the log as well.
+        // By default, RocksDB preallocates 70 MiB for each output file of a compaction, however little it writes. The
+        // disk budget does not account for that space, and a failed allocation fills the disk for the Raft log too.
         let mut counting = Options::default()
             .get_options_from_string("allow_fallocate=false")
             .expect("RocksDB has this option");
@@ -119,8 +121,8 @@ impl RocksShared {
         let lz4 = DBCompressionType::Lz4;
         let none = DBCompressionType::None;
         options.set_compression_per_level(&[none, none, lz4, lz4, lz4, lz4, lz4]);
-        // Otherwise the last level is written uncompressed once the state is small, and a compaction can then write
-        // many times what it reads.
+        // Always compress the bottommost level. Otherwise a small state is written there uncompressed, and a compaction
+        // can write many times as much as it reads.
         options.set_bottommost_compression_type(lz4);
         options.set_max_compaction_bytes(compaction::COMPACTION_BYTES_MAX);
         options.set_bytes_per_sync(1 << 20);
@@ -140,11 +142,12 @@ impl RocksShared {
         tables.set_block_size(BLOCK_BYTES);
         tables.set_bloom_filter(10.0, false);
         tables.set_format_version(6);
-        // Otherwise every open file would keep its own blocks in memory for good.
+        // Keep index and filter blocks in the bounded block cache. Otherwise every open file would hold its blocks in
+        // memory permanently.
         tables.set_cache_index_and_filter_blocks(true);
         tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        // The whole filter of a file with many small rows is larger than a shard of the cache, and would be read from
-        // the file again for every key.
+        // Partition the indexes and filters. The full filter of a file with many small rows exceeds a shard of the
+        // block cache, and would be reread from the file for every lookup.
         tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         tables.set_partition_filters(true);
         tables
@@ -162,7 +165,8 @@ impl RocksEngine {
         Ok(Self::new(shared, db, directory))
     }
 
-    /// Opens the store in `directory`. Never creates one: an empty state must not replace a lost one.
+    /// Opens the existing store in `directory`. Never creates a store, because an empty state must not silently replace
+    /// a lost one.
     pub(crate) fn open(shared: &RocksShared, directory: &Path) -> Result<Self, StoreError> {
         let files = check_tables(shared, directory)?;
         let needed = compaction::largest_compaction(&files).saturating_add(shared.margin_bytes);
@@ -175,7 +179,7 @@ impl RocksEngine {
         Ok(engine)
     }
 
-    /// Opens a checkpoint for reading, without changing anything in it.
+    /// Opens a checkpoint read-only.
     pub(crate) fn open_to_read(shared: &RocksShared, directory: &Path) -> Result<Self, StoreError> {
         let db = DB::open_for_read_only(&shared.options(), directory, false)
             .map_err(|error| not_opened(directory, &error))?;
@@ -186,7 +190,7 @@ impl RocksEngine {
         delay_exit();
         let mut options = Options::default();
         options.set_block_based_table_factory(&shared.tables());
-        // Recent data is mostly deleted soon, so compressing it would be wasted work.
+        // Flushed files are not compressed, because most recent data is deleted soon.
         options.set_compression_type(DBCompressionType::None);
         Self {
             db,
@@ -208,7 +212,7 @@ impl RocksEngine {
         move |error| failed(&self.directory.path, action, &error)
     }
 
-    /// Value of a numeric RocksDB property; 0 if there is none.
+    /// Returns the value of a numeric RocksDB property, or 0 if the property is unavailable.
     fn number(&self, property: impl CStrLike) -> u64 {
         self.db
             .property_int_value(property)
@@ -218,16 +222,16 @@ impl RocksEngine {
     }
 
     fn level_zero_files(&self) -> u64 {
-        // RocksDB does not offer this property as a number.
+        // RocksDB provides this property only as a string.
         let files = self.db.property_value(properties::num_files_at_level(0));
         let files = files.ok().flatten();
         files.map_or(0, |files| files.parse().unwrap_or(0))
     }
 
-    /// Waits while there are too many files in level 0.
+    /// Blocks until compactions have brought the number of level 0 files below `LEVEL_ZERO_MAX`.
     fn wait_for_merges(&self) -> Result<(), StoreError> {
         let mut options = WaitForCompactOptions::default();
-        // RocksDB itself would wait until nothing is left to merge in any level.
+        // Poll with a timeout, because `wait_for_compact` would otherwise block until no level needs compaction.
         options.set_timeout(COUNTED_EVERY.as_micros() as u64);
         while self.level_zero_files() >= LEVEL_ZERO_MAX {
             match self.db.wait_for_compact(&options) {
@@ -240,7 +244,7 @@ impl RocksEngine {
 
     fn reading_much(&self) -> RocksCursor<'_> {
         let mut options = ReadOptions::default();
-        // A pass over everything would push data in use out of the cache.
+        // A full scan would evict hot data from the block cache.
         options.fill_cache(false);
         options.set_readahead_size(READ_AHEAD_BYTES);
         self.reading(options)
@@ -249,7 +253,7 @@ impl RocksEngine {
     fn reading(&self, options: ReadOptions) -> RocksCursor<'_> {
         RocksCursor {
             engine: self,
-            // Block checksums are verified by default.
+            // RocksDB verifies block checksums by default.
             iterator: self.db.raw_iterator_opt(options),
         }
     }
@@ -259,27 +263,27 @@ impl Engine for RocksEngine {
     fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
         self.wait_for_merges()?;
         let path = self.directory.path.join(NEW_TABLE);
-        // It may be a second name of a table file in use, which RocksDB could not remove, and which must not be written
-        // over.
+        // Unlink any leftover file instead of overwriting it. The leftover may be a hard link to a live table file, if
+        // RocksDB failed to remove the link after ingesting the file.
         remove_file(&path)?;
         let written = write_table(&self.options, &path, fill).inspect_err(|_| {
-            // The disk may be full, and the next start needs space on it.
+            // Delete the partial file, because the disk may be full and the next start needs free space.
             let _ = remove_file(&path);
         });
         let bytes = written.map_err(self.error("write"))?;
         self.written.fetch_add(bytes, Ordering::Relaxed);
-        // The new file may start a compaction.
+        // Ingesting the file may trigger a compaction, so first pause compactions if one would not fit on the disk.
         self.regulate_compaction(bytes);
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        // If this fails, the next start may need the file: see `check_tables`.
+        // If ingestion fails, the file is left in place because the next start may need it: see `check_tables`.
         self.db
             .ingest_external_file_opts(&options, vec![&path])
             .map_err(self.error("ingest a new table file"))
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        // Block checksums are verified by default.
+        // RocksDB verifies block checksums by default.
         self.db.get(key).map_err(self.error("read"))
     }
 
@@ -305,7 +309,8 @@ impl Engine for RocksEngine {
 
     fn checkpoint(&self, directory: &Path) -> Result<(), StoreError> {
         let checkpoint = Checkpoint::new(&self.db).map_err(self.error("prepare a checkpoint"))?;
-        // Nothing needs a flush, and one would wait until merges have caught up.
+        // `u64::MAX` suppresses RocksDB's memtable flush. The memtable is unused, and a flush would block until
+        // compactions have caught up.
         checkpoint
             .create_checkpoint_with_log_size(directory, u64::MAX)
             .map_err(self.error("make a checkpoint"))
@@ -317,7 +322,7 @@ impl Engine for RocksEngine {
             .name("ordo-state-scan".to_owned())
             .spawn(move || {
                 let mut cursor = self.reading_much();
-                // From here on the cursor does not see later writes. The caller waits for this signal.
+                // The cursor's view is now fixed. Unblock the caller, which must not write before this point.
                 let _ = standing.send(());
                 let then = done(&mut cursor);
                 drop(cursor);
@@ -369,7 +374,7 @@ impl Engine for RocksEngine {
     }
 
     fn compaction_bytes(&self, live_bytes: u64) -> u64 {
-        // Listing the files is not worth it where it changes little.
+        // Listing the files to tighten the bound is worthwhile only for a large store.
         if live_bytes > compaction::COMPACTION_BYTES_MAX {
             live_bytes.min(self.largest_compaction())
         } else {
@@ -396,29 +401,33 @@ impl Engine for RocksEngine {
     }
 }
 
-/// Checks that every table file in RocksDB's list is there in its full length, before a store is opened, and returns the
-/// list. RocksDB itself looks at 16 of them at most.
+/// Checks that every table file in RocksDB's manifest exists with the expected length, and returns the list. Called
+/// before a store is opened, because RocksDB itself checks at most 16 files.
 ///
-/// When it can't sync its list with a new file in it, it removes the name that it gave to the file, and the list may
-/// have been written all the same. Then the file still has its first name, and gets the other one again.
+/// Also repairs a failed ingestion. If RocksDB can't sync the manifest after adding a file, it removes the file's
+/// numbered name, although the manifest update may have reached the disk. The file then exists only as `new.sst`, and
+/// is renamed back to the numbered name.
 fn check_tables(shared: &RocksShared, directory: &Path) -> Result<Vec<LiveFile>, StoreError> {
     let listed = listed_tables(shared.options(), directory)?;
     let new = directory.join(NEW_TABLE);
     for file in &listed {
         if check_table(directory, file).is_err() && has_length_of(&new, file) {
-            // If it is another table after all, RocksDB finds that out by its id.
+            // If `new.sst` is a different table that happens to have the same length, RocksDB detects the mismatch by
+            // the table's unique id.
             rename(&new, &directory.join(file.name.trim_start_matches('/')))?;
         }
         check_table(directory, file)?;
     }
-    // What a crash left of a table that RocksDB did not take, or a second name of one that it took.
+    // Any remaining `new.sst` is either a table that was never ingested because of a crash, or a redundant hard link to
+    // an ingested table.
     remove_file(&new)?;
     Ok(listed)
 }
 
-/// Reads RocksDB's list of table files from the disk.
+/// Reads the list of live table files from RocksDB's manifest in `directory`.
 fn listed_tables(mut options: Options, directory: &Path) -> Result<Vec<LiveFile>, StoreError> {
-    // Otherwise nothing is opened where one of the first 16 is missing.
+    // With paranoid checks, opening fails if one of the first 16 table files is missing, and the list would be
+    // unavailable.
     options.set_paranoid_checks(false);
     let listed = DB::open_for_read_only(&options, directory, false).and_then(|db| db.live_files());
     listed.map_err(|error| not_opened(directory, &error))
@@ -482,7 +491,7 @@ impl Batch for NewTable<'_> {
         self.note(written);
     }
 
-    // RocksDB applies it to older files alone, and not to the rows of this one.
+    // RocksDB applies an ingested range deletion only to older files, not to the rows in the same file.
     fn delete_range(&mut self, first: &[u8], end: &[u8]) {
         let written = self.writer.delete_range(first, end);
         self.note(written);
@@ -527,7 +536,8 @@ fn failed(directory: &Path, action: &'static str, error: &rocksdb::Error) -> Sto
     }
 }
 
-/// When a store is opened, a missing file is damage too: the directory was complete when it was created.
+/// Converts an error from opening a database. A missing file counts as corruption, because the directory was complete
+/// when it was created.
 fn not_opened(directory: &Path, error: &rocksdb::Error) -> StoreError {
     let path = directory.display().to_string();
     let what = error.to_string();

@@ -1,8 +1,9 @@
-//! One table of changed rows in memory. `write_buffer.rs` has a list of them in front of the engine.
+//! An in-memory table of changed rows, similar to a memtable. `write_buffer.rs` keeps a list of these tables in front
+//! of the engine.
 //!
-//! Every message changes several rows, and one tree of all keys would be slow to search. Rows that nobody reads in
-//! order are therefore found by a hash of their interface, and put in key order only when the table is written or
-//! scanned. A new row that is deleted in the same table leaves nothing for the disk.
+//! Every message changes several rows, and a single tree of all keys would be slow to search. Rows that need only point
+//! lookups are therefore kept in a hash map by interface, and are sorted only when the table is flushed or scanned. A
+//! row that is inserted and deleted in the same table never reaches the disk.
 
 use super::engine::{Batch, READ_AHEAD};
 use super::grouped_rows::GroupedRows;
@@ -14,17 +15,17 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::ops::Bound;
 
-/// Cost of a buffered row beside its key and value, in bytes.
+/// The memory overhead of a buffered row in addition to the key and value, in bytes.
 const ROW_BYTES: usize = 64;
 
-/// A change of a row.
+/// A buffered change to one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Change {
-    /// The value of a row that the engine does not have. If it is deleted, nothing is left of it.
+    /// A new row that the engine does not have. Deleting such a row needs no tombstone.
     New(Vec<u8>),
-    /// The value of a row that the engine may have, too.
+    /// A value that may overwrite a row in the engine.
     Put(Vec<u8>),
-    /// The engine may have a row that is deleted.
+    /// A tombstone for a row that the engine may have.
     #[default]
     Delete,
 }
@@ -37,7 +38,8 @@ impl Change {
         }
     }
 
-    /// Reads both ends of its value; the result has no meaning.
+    /// Prefetches the value into the CPU cache by reading the first and last byte. The result is meaningless, and only
+    /// keeps the reads from being optimized away.
     fn read_ahead(&self) -> u8 {
         match self.value() {
             Some([first, .., last]) => first ^ last,
@@ -45,13 +47,14 @@ impl Change {
         }
     }
 
-    /// Its part of a table's size, under a key of so many bytes.
+    /// Returns the bytes that this change adds to the table's size, given the length of the row's key.
     fn bytes(&self, key_bytes: usize) -> usize {
         key_bytes + ROW_BYTES + self.value().map_or(0, <[u8]>::len)
     }
 }
 
-/// What a table says about a key.
+/// The result of looking up a key in one table. `Nothing` means that the table has no change for the key, so older
+/// tables and the engine must be consulted.
 pub(super) enum Found<'a> {
     Value(&'a [u8]),
     Deleted,
@@ -61,22 +64,22 @@ pub(super) enum Found<'a> {
 /// An interface's id, as a number.
 type Interface = u128;
 
-/// A key without its interface, as a number that sorts like the bytes do: the kind, what follows the interface's id, and
-/// how long that is.
+/// A key without the interface id, packed into an integer that preserves key order: the kind byte, the zero-padded
+/// bytes that follow the interface id, and the number of those bytes.
 type KeyInInterface = u128;
 
-/// Most bytes after the interface's id in the key of a row.
+/// The maximum number of key bytes after the interface id that fit into a `KeyInInterface`.
 const INNER_BYTES: usize = size_of::<KeyInInterface>() - 2;
 
-/// The changed rows of one interface, in parts that follow each other in key order. Slots, payloads, headers and records
-/// are each at the end of one, where those of a new message go.
+/// The changed rows of one interface, split by key kind into four consecutive sorted maps. The split puts slots,
+/// payloads, headers and records each at the end of a map, so that the rows of a new message are cheap appends.
 type Rows = [SortedMap<KeyInInterface, Change>; 4];
 
 const fn kind_of(inner: KeyInInterface) -> u8 {
     inner.to_be_bytes()[0]
 }
 
-/// The part of an interface's [`Rows`] that has a key.
+/// Returns the index of the map in an interface's [`InterfaceRows`] that holds the key `inner`.
 const fn part_of(inner: KeyInInterface) -> usize {
     match kind_of(inner) {
         ..keys::PAYLOAD => 0,
@@ -86,21 +89,23 @@ const fn part_of(inner: KeyInInterface) -> usize {
     }
 }
 
-/// The changes since the last table began.
+/// An in-memory table of the row changes that are flushed to the engine together.
 #[derive(Default)]
 pub(super) struct RowTable {
-    /// Rows of interfaces that nobody reads in order. An interface has few of them, so a change touches little memory.
+    /// The rows that need only point lookups, by interface. Each interface has few buffered rows, so a change touches
+    /// little memory.
     interfaces: HashMap<Interface, Rows>,
-    /// All other rows, by their whole key.
+    /// The rows that are not in `interfaces`, ordered by their full key.
     others: GroupedRows<Change>,
-    /// Ranges of the engine's rows that are deleted, by their first key, with the end: disjoint, and older than the
-    /// changes.
+    /// The range deletions, as a map from start key to exclusive end key. The ranges are disjoint, and apply only to
+    /// older tables and the engine, not to this table's rows.
     deleted: BTreeMap<Vec<u8>, Vec<u8>>,
     bytes: usize,
 }
 
-/// Splits a key of an interface's row that nobody reads in order, or a bound of such keys: that may be longer than they
-/// are, and still sorts behind those that it begins with.
+/// Splits a key into the interface id and the packed remainder, or returns `None` if the key's kind is not stored by
+/// interface. Also accepts range bounds that are too long to pack: they are truncated, but still sort after the keys
+/// that are their prefixes.
 fn split(key: &[u8]) -> Option<(Interface, KeyInInterface)> {
     let (kind, rest) = key.split_first()?;
     if !(keys::CONFIG..keys::EVENT).contains(kind) || keys::WITH_NAMES.contains(kind) {
@@ -118,12 +123,12 @@ fn split(key: &[u8]) -> Option<(Interface, KeyInInterface)> {
     ))
 }
 
-/// Number of bytes of a key without its interface.
+/// Returns the length of a packed key in bytes, excluding the interface id.
 const fn inner_bytes(inner: KeyInInterface) -> usize {
     1 + inner.to_be_bytes()[1 + INNER_BYTES] as usize
 }
 
-/// Puts a key together again.
+/// Reassembles the full key from the results of `split`, replacing the contents of `key`.
 fn join(interface: Interface, inner: KeyInInterface, key: &mut Vec<u8>) {
     let bytes = inner.to_be_bytes();
     key.clear();
@@ -133,12 +138,12 @@ fn join(interface: Interface, inner: KeyInInterface, key: &mut Vec<u8>) {
 }
 
 impl RowTable {
-    /// Size of the changes in bytes.
+    /// Returns the size of the buffered changes in bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// True if [`Self::next`] finds rows of every kind.
+    /// Returns true if no rows are stored by interface, so that [`Self::next`] can iterate over all rows in key order.
     pub(super) fn is_in_order(&self) -> bool {
         self.interfaces.is_empty()
     }
@@ -163,12 +168,12 @@ impl RowTable {
         }
     }
 
-    /// True if the engine's row of this key is deleted with a range.
+    /// Returns true if one of this table's range deletions covers `key`.
     fn deletes(&self, key: &[u8]) -> bool {
         self.deleted_until(key).is_some()
     }
 
-    /// The end of the deleted range that has this key, if there is one.
+    /// Returns the exclusive end of the range deletion that covers `key`, if any.
     pub(super) fn deleted_until(&self, key: &[u8]) -> Option<&[u8]> {
         let upto = (Bound::Unbounded, Bound::Included(key));
         let before = self.deleted.range::<[u8], _>(upto).next_back();
@@ -177,13 +182,14 @@ impl RowTable {
             .filter(|end| key < *end)
     }
 
-    /// The first change at or after a key, or after it.
+    /// Returns the first changed row that satisfies the lower bound `from`, as the key and the new value (`None` for a
+    /// deletion). Ignores the rows that are stored by interface.
     pub(super) fn next(&self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
         let (key, change) = self.others.next(from)?;
         Some((key, change.value()))
     }
 
-    /// Adds everything to a batch, in key order.
+    /// Adds the table's range deletions to `batch`, followed by all row changes in key order.
     pub(super) fn write_to(&self, batch: &mut dyn Batch) {
         for (first, end) in &self.deleted {
             batch.delete_range(first, end);
@@ -194,7 +200,7 @@ impl RowTable {
         });
     }
 
-    /// The same table with all of its rows in key order.
+    /// Returns a copy of the table in which all rows are in the ordered map, so that a cursor can iterate over them.
     pub(super) fn in_order(&self) -> Self {
         let mut others = GroupedRows::default();
         self.each(&mut |key, change| others.change(key, |_| Some(change.clone())));
@@ -214,7 +220,8 @@ impl RowTable {
             .map(|(id, rows)| (*id, rows))
             .collect();
         interfaces.sort_unstable_by_key(|(interface, _)| *interface);
-        // Keys begin with their kinds. This goes through the interfaces once, and not once for each kind.
+        // Keys sort by kind first. Bucketing the rows by kind takes one pass over the interfaces instead of one pass
+        // per kind.
         let mut by_kind = vec![Vec::new(); keys::EVENT.into()];
         for (interface, rows) in &interfaces {
             for (inner, change) in rows.iter().flat_map(SortedMap::iter) {
@@ -243,7 +250,8 @@ impl RowTable {
         }
     }
 
-    /// Changes a row: `change` gets what was there.
+    /// Updates the buffered change for `key`. The closure receives the old change and returns the new change, where
+    /// `None` means no entry.
     fn change(&mut self, key: &[u8], change: impl FnOnce(Option<Change>) -> Option<Change>) {
         match split(key) {
             Some((interface, inner)) => {
@@ -257,7 +265,7 @@ impl RowTable {
         }
     }
 
-    /// Deletes the rows of this table in a range of keys.
+    /// Removes this table's buffered changes in the key range `first..end`.
     fn clear(&mut self, first: &[u8], end: &[u8]) {
         match split(first) {
             Some((interface, from)) => {
@@ -266,7 +274,8 @@ impl RowTable {
                 };
                 let to = match split(end).filter(|(last, _)| *last == interface) {
                     Some((_, to)) if end[0] == first[0] => to,
-                    // The range ends with the interface's rows of this kind.
+                    // `end` lies beyond this interface and kind, so remove all of the interface's remaining rows of
+                    // this kind.
                     _ => KeyInInterface::from(first[0] + 1) << (KeyInInterface::BITS - 8),
                 };
                 rows[part_of(from)].remove_range(from..to, |inner, change| {
@@ -282,7 +291,7 @@ impl RowTable {
     }
 }
 
-/// The same change of a row, which also keeps the size of its table.
+/// Wraps the closure `change` so that it also keeps the table's size, `bytes`, up to date.
 fn counted(
     bytes: &mut usize,
     key_bytes: usize,
@@ -343,7 +352,7 @@ impl Batch for RowTable {
 
     fn delete_range(&mut self, first: &[u8], end: &[u8]) {
         self.clear(first, end);
-        // Joined with the ranges that it touches.
+        // Merge the new range with any overlapping or adjacent ranges, to keep the ranges disjoint.
         let mut first = first.to_vec();
         let mut end = end.to_vec();
         while let Some((before, earlier_end)) = self.deleted.range(..=end.clone()).next_back()

@@ -1,15 +1,15 @@
-//! Rows of the state store. Their encoding is permanent.
+//! Encodes and decodes the rows of the state store. The encoding must never change.
 //!
-//! A row is a version byte followed by its fields in postcard's encoding, which has exactly one form for a value, so
-//! that replicas hold the same bytes. The row's kind is part of its key. Fields that a kind got later are at its end, and
-//! have their defaults in rows written before. A configuration is stored as log entries have it, in the protocol's form.
+//! A row is a version byte followed by the fields in postcard encoding, which is canonical, so that replicas store
+//! identical bytes. The row's kind is part of the key. Fields that were added to a kind later come last, and take their
+//! defaults in older rows. An interface's configuration is stored as protobuf, as in log entries.
 //!
-//! What feature level 3 added to a kind is an *extension*: it follows the other fields, under the next version, only where
-//! it is not the default. So until the level is raised every row has the bytes that version 0.1 writes.
-//! The fields of later levels follow the same rule.
+//! The fields that feature level 3 added to a kind are the kind's *extension*. An extension is written only if it
+//! differs from the default, and then follows the other fields under the next version number. Until the level is
+//! raised, every row therefore has the same bytes as in Ordo 0.1. The fields of later levels follow the same rule.
 //!
-//! A payload is stored as it was ingested. A payload that a stage wrote is followed by that stage's number + 1 (one
-//! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
+//! An ingested payload is stored unchanged. A payload that a stage wrote is followed by that stage's number + 1 (one
+//! byte) and [`MARK`]. An ingested payload that happens to end in the mark is followed by 0 and the mark.
 
 mod level_6;
 mod level_7;
@@ -27,75 +27,91 @@ use prost::Message as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The first version of a kind. Each time that fields are added to a kind, at its end, its version rises by one.
+/// The initial row version of every kind. A kind's version rises by one each time that fields are appended to the kind.
 const VERSION: u8 = 1;
 
-/// Encoded defaults of the fields that each version of a kind added, for rows written before.
+/// For each row version after the first, the encoded defaults of the fields that the version added. The decoder appends
+/// these bytes to rows of older versions.
 type Grew = &'static [&'static [u8]];
 
-/// Producers' sessions; failures in a row, the clock, holds of keys, kept payloads.
+/// The defaults for older rows of an interface's counters. Version 2 added the producer sessions. Version 3 added the
+/// consecutive failures, the clock, the number of key holds, and the sequence through which kept payloads have expired.
 const COUNTERS: Grew = &[&[0], &[0, 0, 0, 0, 0]];
-/// The session; outages before, and details.
+/// The defaults for older slot rows, which describe unfinished messages. Version 2 added the producer session. Version
+/// 3 added the number of earlier outages and the details.
 const SLOT: Grew = &[&[0], &[0, 0]];
-/// The session, and whether it was derived; the message that it corrected; its body, details and header rows.
+/// The defaults for older records of finished messages. Version 2 added `session` and `derived`, version 3 added
+/// `corrects`, and version 4 added `body`, `details` and `header_rows`.
 const RECORD: Grew = &[&[0, 0], &[0], &[0, 0, 0]];
-/// Repeats, turn and attempts; a refusal, an edited head, and since when it is there.
+/// The defaults for older destination rows. Version 2 added `repeats`, `turn` and `tries`, and version 3 added
+/// `refused`, `edited` and `since`.
 const DESTINATION: Grew = &[&[0, 0, 0], &[0, 0, 0]];
-/// Outages, details, and whether it is parked.
+/// The defaults for older dead letter rows. Version 2 added `outages`, `details` and `parked`.
 const DEAD_LETTER: Grew = &[&[0, 0, 0]];
-/// Version of configurations that are stored as the protocol has them. Those of before had the fields of 0.1.0.
+/// The row version of an interface configuration that is stored as protobuf. Earlier row versions have the fields of
+/// Ordo 0.1.0.
 const CONFIG_AS_PROTO: u8 = 3;
-/// Version of the configurations before, which had the time limits for work behind their other fields.
+/// The row version of a legacy interface configuration whose fields are followed by each stage's `work_ms_max`.
 const CONFIG_WITH_WORK: u8 = 2;
-/// Version of a destination whose extension is followed by what its receiver has beyond the checkpoint.
+/// The row version of a destination whose level 3 extension is followed by `Receiver`, which tracks the messages that
+/// the receiver has beyond the checkpoint.
 const DESTINATION_WITH_RECEIVER: u8 = 5;
-/// Version of a destination that has an operator hold behind those fields.
+/// The row version of a destination that has one operator hold after the fields of `DESTINATION_WITH_RECEIVER`.
 const DESTINATION_WITH_HOLD: u8 = 6;
-/// Version of a configuration that is followed by the first sequence and the forwarding mark.
+/// The row version of an interface configuration that is followed by the migration fields `first_sequence` and
+/// `forwarding`.
 const CONFIG_WITH_MIGRATION: u8 = 4;
-/// Those two fields of an interface that has neither.
+/// The values of `first_sequence` and `forwarding` for an interface that takes no part in a migration.
 const NO_MIGRATION: (Sequence, bool) = (Sequence::first(), false);
-/// Version of counters whose extension is followed by what the current block of the search index lacks.
+/// The row version of an interface's counters whose level 3 extension is followed by `BlockAbsence`: the destinations
+/// that got no message of the search index's current block.
 const COUNTERS_WITH_BLOCK: u8 = 5;
-/// Version of the slot of a message that runs stage by stage. It has the fields of an extended slot.
+/// The row version of a slot whose message runs one stage at a time instead of in chains. The fields are those of a
+/// slot with the level 3 extension.
 const SLOT_UNCHAINED: u8 = 5;
-/// Version of a slot or a record whose extension is followed by the fields of level 5, and of such counters.
+/// The row version of a slot, record or counters row whose level 3 extension is followed by the fields of feature level
+/// 5.
 const WITH_LEVEL_5: u8 = 6;
-/// Version of a destination that has those behind a list of operator holds.
+/// The row version of a destination that has a list of operator holds, followed by the fields of feature level 5.
 const DESTINATION_WITH_LEVEL_5: u8 = 7;
-/// Version of a destination that has unmatched rejections behind the fields of version 7.
+/// The row version of a destination that has unmatched rejections after the fields of `DESTINATION_WITH_LEVEL_5`.
 const DESTINATION_WITH_UNMATCHED: u8 = 8;
-/// Version of a configuration whose first sequence is pending. It has the fields of version 4.
+/// The row version of an interface configuration whose first sequence is still pending. The fields are those of
+/// `CONFIG_WITH_MIGRATION`.
 const CONFIG_PENDING: u8 = 5;
-/// Version of a configuration, slot, dead letter or record that begins with what level 6 added, followed by a whole row
-/// of an earlier version.
+/// The row version of a configuration, slot, dead letter or record that begins with the fields of feature level 6,
+/// followed by a complete row of an earlier version.
 const WITH_LEVEL_6: u8 = 9;
-/// Version of a destination that has optional unmatched rejections and its awaited replies behind the fields of version 7.
+/// The row version of a destination that has optional unmatched rejections and the awaited replies after the fields of
+/// `DESTINATION_WITH_LEVEL_5`.
 const DESTINATION_WITH_AWAITED: u8 = 10;
-/// The same as version 9 for what level 7 added to a destination, slot, dead letter or record.
+/// The row version of a destination, slot, dead letter or record that begins with the fields of feature level 7,
+/// followed by a complete row of an earlier version.
 const WITH_LEVEL_7: u8 = 11;
-/// The same for what level 8 added to a stage, destination or slot.
+/// The row version of a stage, destination or slot that begins with the fields of feature level 8, followed by a
+/// complete row of an earlier version.
 const WITH_LEVEL_8: u8 = 12;
-/// The highest version of any kind.
+/// The highest row version that any kind uses.
 const HIGHEST: u8 = 12;
-/// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
+/// A fixed, randomly chosen trailer for stored payloads. If a payload ends in this mark, the byte before the mark
+/// identifies the payload's writer: 0 for ingest, or n for stage n - 1.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
 ];
 
-/// The bytes are not a valid row of their kind.
+/// The error for bytes that are not a valid row of the kind that their key names.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
-    /// Written by a later version, or damaged.
+    /// The row's version byte is unknown, because the row was written by a later version of Ordo or is corrupt.
     #[error("the row's version is {0}; this program reads those up to {HIGHEST}")]
     Version(u8),
-    /// Damaged.
+    /// The row is corrupt. Holds the row's length in bytes.
     #[error("the row of {0} bytes cannot be read")]
     Unreadable(usize),
 }
 
-/// Replaces the contents of `out` by the encoded `row`. Most payloads need no encoding, and go to the store without
-/// this copy (see `is_plain`).
+/// Encodes `row` into `out`, replacing the buffer's contents. Most payloads are stored unchanged and bypass this
+/// function to avoid the copy (see `is_plain`).
 pub fn encode(row: &Row, out: &mut Vec<u8>) {
     match row {
         Row::Clock(row) => encode_fields(row, out),
@@ -160,7 +176,8 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
     level_8::prepend(row, out);
 }
 
-/// Keeps the buffer, which the caller uses for many rows.
+/// Inserts `version` and the encoded `fields` before the row in `out`. Works in place, because the caller reuses the
+/// buffer for many rows.
 fn prepend_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
     let row_bytes = out.len();
     append_fields(version, fields, out);
@@ -173,10 +190,10 @@ fn append_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
         .expect("a row is plain data and memory takes all of it");
 }
 
-/// Reads the row stored under `key`.
+/// Decodes the row that is stored under `key`.
 ///
 /// # Errors
-/// If [`encode`] can't have written the bytes for this kind.
+/// If the bytes are not a possible output of [`encode`] for the key's kind.
 pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     match (key, bytes) {
         (Key::Stage(..) | Key::Destination(..) | Key::Slot(..), [WITH_LEVEL_8, rest @ ..]) => {
@@ -313,7 +330,8 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     })
 }
 
-/// Returns true if a payload is stored unchanged.
+/// Returns true if a payload is stored without a trailer, which is the case for an ingested payload that does not end
+/// in `MARK`.
 pub(crate) fn is_plain(payload: &PayloadRow) -> bool {
     payload.row == 0 && !payload.payload.ends_with(&MARK)
 }
@@ -329,7 +347,8 @@ pub(crate) fn payload_of(mut bytes: Vec<u8>) -> PayloadRow {
     PayloadRow { row, payload }
 }
 
-/// Stores a configuration as the protocol has it: that form grows without a version of its own.
+/// Encodes an interface's configuration row. The settings are stored as protobuf, so new settings need no new row
+/// version.
 fn encode_config(row: &ConfigRow, out: &mut Vec<u8>) {
     let config = interface_config_to_row(&row.config).encode_to_vec();
     let fields = (&row.name, row.incarnation, row.config_version, config);
@@ -421,7 +440,7 @@ fn decode_counters(bytes: &[u8]) -> Result<CountersRow, RowError> {
     Ok(CountersRow { block, ..row })
 }
 
-/// What level 5 added to the details of a slot or a record.
+/// The fields that feature level 5 added to the `Details` of a slot or a record.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Level5Details {
     only_for: DestinationSet,
@@ -430,7 +449,7 @@ struct Level5Details {
 }
 
 impl Level5Details {
-    /// `None` if the details have nothing of it.
+    /// Extracts the level 5 fields from `details`, or returns `None` if they all have their defaults.
     fn of(details: Option<&Details>) -> Option<Self> {
         let has_any = |details: &&Details| {
             details.only_for != DestinationSet::NONE
@@ -444,7 +463,8 @@ impl Level5Details {
         })
     }
 
-    /// Gives details the fields that follow a row. Returns false if they would be encoded differently.
+    /// Copies the decoded level 5 fields and `parked_for` into `details`. Returns false if the encoder would never
+    /// produce this combination, which means that the row is corrupt.
     fn restore(
         given: Option<Self>,
         parked_for: DestinationSet,
@@ -647,19 +667,21 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
     Ok(row)
 }
 
-/// Replaces the contents of `out` by a version byte and the encoded `fields`.
+/// Writes the initial version byte and the encoded `fields` to `out`, replacing the buffer's contents.
 pub(crate) fn encode_fields<T: Serialize>(fields: &T, out: &mut Vec<u8>) {
     out.clear();
     append_fields(VERSION, fields, out);
 }
 
-/// The same, for a kind that grew.
+/// Like `encode_fields`, but for a kind that has gained fields: the version byte is raised by the number of additions
+/// in `grew`.
 fn encode_grown<T: Serialize>(fields: &T, grew: Grew, out: &mut Vec<u8>) {
     encode_fields(fields, out);
     out[0] = VERSION + grew.len() as u8;
 }
 
-/// The same, for a kind that may have an extension.
+/// Like `encode_grown`, but if `extension` differs from the default, appends the extension and raises the version byte
+/// by one more.
 fn encode_extended<T: Serialize, E: Serialize + Default + PartialEq>(
     fields: &T,
     grew: Grew,
@@ -673,7 +695,8 @@ fn encode_extended<T: Serialize, E: Serialize + Default + PartialEq>(
     out[0] += 1;
 }
 
-/// Decodes the output of [`encode_extended`]; `extend` gives the row its extension, if it has one.
+/// Decodes the output of [`encode_extended`]. If the bytes include an extension, `extend` is called to store the
+/// extension in the row.
 fn decode_extended<T: DeserializeOwned, E: DeserializeOwned + Default + PartialEq>(
     bytes: &[u8],
     grew: Grew,
@@ -694,7 +717,8 @@ fn parked_for(details: Option<&Details>) -> DestinationSet {
     details.map_or(DestinationSet::NONE, |details| details.parked_for)
 }
 
-/// Decodes the output of [`encode_grown`], of this version or of one before.
+/// Decodes the output of [`encode_grown`]. A row of an older version gets the defaults in `grew` for the missing
+/// fields.
 fn decode_grown<T: DeserializeOwned>(bytes: &[u8], grew: Grew) -> Result<T, RowError> {
     let (version, fields) = bytes.split_first().ok_or(RowError::Unreadable(0))?;
     let at = usize::from(version.wrapping_sub(VERSION));
@@ -705,7 +729,7 @@ fn decode_grown<T: DeserializeOwned>(bytes: &[u8], grew: Grew) -> Result<T, RowE
     }
 }
 
-/// Decodes the output of [`encode_fields`], without any bytes left over.
+/// Decodes the output of [`encode_fields`]. Trailing bytes are an error.
 pub(crate) fn decode_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RowError> {
     let (version, fields) = bytes.split_first().ok_or(RowError::Unreadable(0))?;
     if *version != VERSION {

@@ -1,23 +1,24 @@
-//! Reads the records or payloads of many messages of one interface, for a query that has no index.
+//! Reads the records or payloads of many messages of one interface, for queries that can't use an index.
 //!
-//! The write buffer is locked for one row at a time, and the cache of bodies is not used, so apply does not wait.
+//! These reads do not delay apply, because they lock the write buffer for only one row at a time and bypass the body
+//! cache.
 
 use super::{StateStore, keys, rows};
 use crate::error::StoreError;
 use ordo_core::{BodyId, InterfaceId, Key, Record, Row, Sequence};
 
-/// Rows from which on a cursor is faster than a lookup of each, if they are close to each other.
+/// The minimum number of nearby rows for which a cursor is faster than separate point lookups.
 const ROWS_FOR_CURSOR: usize = 32;
-/// Sequences for each row up to which rows count as close.
+/// The maximum average distance, in sequences, at which the requested rows are dense enough to be read with a cursor.
 const SEQUENCES_PER_ROW: u64 = 8;
-/// Payloads from which on they are read past the engine's cache.
+/// The minimum number of payloads for which a read bypasses the engine's block cache.
 const PAYLOADS_FOR_BULK: usize = 512;
 
 impl StateStore {
-    /// The records of those of these sequences that have one, in ascending order.
+    /// Returns the records of the given sequences, in ascending order. Sequences without a record are omitted.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn records(
         &self,
         interface: InterfaceId,
@@ -35,10 +36,11 @@ impl StateStore {
         Ok(records)
     }
 
-    /// Lets `see` see each of these payloads that is stored, with its position among them, in any order.
+    /// Calls `see` for each of `bodies` whose payload is still stored, with the body's position in `bodies` and the
+    /// payload. The order of the calls is unspecified.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn each_payload(
         &self,
         interface: InterfaceId,
@@ -55,7 +57,9 @@ impl StateStore {
         })
     }
 
-    /// Reads rows of one kind, each of which comes with the sequence and the edit in its key.
+    /// Reads rows of one kind in key order, and calls `see` with the item, key and value of each row that exists. Each
+    /// element of `wanted` pairs a sort key (sequence and edit number) with an item, from which `key_of` builds the
+    /// row's key.
     fn each_value<T: Copy>(
         &self,
         mut wanted: Vec<((Sequence, u16), T)>,
@@ -64,7 +68,8 @@ impl StateStore {
         mut see: impl FnMut(T, &[u8], Vec<u8>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         wanted.sort_unstable_by_key(|(order, _)| *order);
-        // The middle half, since a few copies have bodies that are far away.
+        // Judge the density by the interquartile range, because copies use their origin's body, whose sequence may be a
+        // far outlier.
         let sequence_at = |quarter: usize| wanted[wanted.len() * quarter / 4].0.0.0;
         let is_close = wanted.len() >= ROWS_FOR_CURSOR
             && sequence_at(3) - sequence_at(1) <= wanted.len() as u64 / 2 * SEQUENCES_PER_ROW;

@@ -1,8 +1,8 @@
-//! Takes snapshots of the store, and replaces the store by a snapshot.
+//! Takes snapshots of the store, and replaces the store with a snapshot.
 //!
-//! A replacement has two steps. Verifying the files takes long, so it runs on another thread while the old store is
-//! still in use. Only loading and switching run on the machine thread, and a snapshot that cannot be loaded never
-//! becomes the store.
+//! A replacement has two steps. Verifying the files is slow, so it runs on another thread while the old store is still
+//! in use. Only loading and switching run on the machine thread, and a snapshot that cannot be loaded never becomes the
+//! store.
 
 use super::write_buffer::WriteBuffer;
 use super::{StateStore, meta};
@@ -15,33 +15,34 @@ use ordo_core::State;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 
-/// A snapshot that was verified and is this node's newest, ready to replace the store.
+/// A snapshot that has been verified and made this node's newest, and is ready to replace the store.
 pub(crate) struct Adopted {
     meta: SnapshotMeta,
     directory: PathBuf,
     files: Vec<String>,
 }
 
-/// A store that was replaced. Dropping it may close it and remove its files.
+/// The old store after a snapshot was installed. Dropping this value may close the database and delete the files, which
+/// is slow.
 pub(crate) struct ReplacedStore {
     _engine: Arc<WriteBuffer>,
 }
 
 impl StateStore {
-    /// Notes that a snapshot is being sent, until the result is dropped. No newer one is taken meanwhile: the log would be
-    /// cut behind that, and the receiver needs what follows its own.
+    /// Defers new snapshots until the returned guard is dropped. Call this while sending a snapshot: a newer snapshot
+    /// would let the log be purged of entries that the receiving node needs next.
     #[must_use]
     pub fn sending(&self) -> Sending {
         self.inner.snapshots.send_one()
     }
 
-    /// Notes if the log has become so long that no snapshot waits any more: a receiver that never gets through must not
-    /// fill the disk.
+    /// Sets whether the log is so long that new snapshots must no longer wait for outgoing transfers. Otherwise a
+    /// transfer that never finishes would let the log fill the disk.
     pub fn set_log_is_long(&self, is_long: bool) {
         self.inner.snapshots.set_log_is_long(is_long);
     }
 
-    /// Returns true while the next snapshot waits for one that is being sent.
+    /// Returns true while taking a new snapshot is deferred because a snapshot is being sent.
     #[must_use]
     pub fn next_snapshot_waits(&self) -> bool {
         self.inner.snapshots.next_waits()
@@ -53,22 +54,23 @@ impl StateStore {
         self.inner.snapshots.is_receiving()
     }
 
-    /// The snapshots directory.
+    /// Returns the manager of the `snapshots` directory.
     pub(crate) fn snapshots(&self) -> &SnapshotStore {
         &self.inner.snapshots
     }
 
-    /// Progress of incoming snapshots, in bytes and rows. It grows as long as one is received, verified or loaded; if
-    /// it does not change, nothing is happening.
+    /// Returns a counter of the bytes and rows processed for incoming snapshots. The counter grows while a snapshot is
+    /// received, verified or loaded, so an unchanged value means that the transfer is idle or stalled.
     #[must_use]
     pub fn snapshot_progress(&self) -> u64 {
         self.inner.snapshots.progress().so_far()
     }
 
-    /// Takes a snapshot of the store as it was last saved, while entries go on being applied. Runs on the calling thread.
+    /// Takes a snapshot of the state as last saved to the store, while apply continues. Blocks the calling thread.
     pub(crate) fn take_snapshot(&self) -> Result<Snapshot, StoreError> {
         let snapshot = self.checkpoint()?;
-        // A node that has the entries itself does not need another node's snapshot.
+        // This node has applied the entries itself, so the files of an interrupted snapshot transfer are no longer
+        // needed.
         self.snapshots().discard_received()?;
         Ok(snapshot)
     }
@@ -76,17 +78,17 @@ impl StateStore {
     pub(super) fn checkpoint(&self) -> Result<Snapshot, StoreError> {
         let (snapshot, covered) = self.snapshots().build(|directory| {
             let saved = lock(&self.inner.saved).index();
-            // Not through `read`: that lock would hold up the installation of a snapshot for as long as the flush takes.
+            // Avoid `self.read`, whose lock would block the installation of a snapshot for as long as the flush takes.
             self.checked(|| self.engine().checkpoint(directory))?;
             Ok(saved)
         })?;
-        // The snapshot's table files are the store's own, so the store is durable up to the same index.
+        // The snapshot shares the store's table files, so the store is durable up to the same index.
         self.flushed_through(covered);
         Ok(snapshot)
     }
 
-    /// Verifies a snapshot and makes it this node's newest, while the store remains in use. Reads all of its files
-    /// except those that the caller has `verified`.
+    /// Verifies a snapshot and makes it this node's newest, while the current store remains in use. Reads all files
+    /// except those that the caller has already `verified`.
     pub(crate) fn adopt(
         &self,
         meta: SnapshotMeta,
@@ -101,8 +103,8 @@ impl StateStore {
         })
     }
 
-    /// Replaces the whole store by a snapshot, and returns its state. One that cannot be loaded does not become the
-    /// store. The old engine closes with its last handle.
+    /// Replaces the whole store with a snapshot, and returns the loaded state and the old store. A snapshot that cannot
+    /// be loaded does not replace the store. The old engine closes when its last handle is dropped.
     pub(crate) fn install(&self, snapshot: Adopted) -> Result<(State, ReplacedStore), StoreError> {
         let Adopted {
             meta,
@@ -144,8 +146,8 @@ impl StateStore {
         })
     }
 
-    /// Reports that this node's own snapshot could not be read to its end. Damage stops the node; a snapshot that a
-    /// newer one has replaced does not.
+    /// Handles an error from reading one of this node's snapshots. Corruption of the newest snapshot fails the store
+    /// and so stops the node. Other errors are ignored, since a newer snapshot may have replaced the files.
     pub fn snapshot_unreadable(&self, error: &StoreError) {
         let newest = self.snapshots().newest_kept();
         let newest = newest.map(|newest| newest.path.display().to_string());

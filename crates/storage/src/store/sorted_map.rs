@@ -1,18 +1,20 @@
-//! An ordered map for keys that are mostly added at its end and removed at its beginning.
+//! An ordered map for keys that are mostly inserted at the end and removed from the front.
 //!
-//! An interface's messages behave like that, and for them a list is faster and smaller than a tree. A change in the
-//! middle of a long list would move many entries, so the first such change turns the map into a tree.
+//! An interface's messages follow that pattern, for which a sorted deque is faster and smaller than a tree. A change in
+//! the middle of a long deque would shift many entries, so the first such change converts the map to a tree.
 
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::ops::{Bound, Range, RangeBounds};
 
-/// Most entries of a list that move for one change. A change further from both ends turns it into a tree.
+/// The maximum number of list entries that one insertion or removal may shift. A change further from both ends converts
+/// the list to a tree.
 const MOVED_MAX: usize = 32;
 
-/// An ordered map that is a list for as long as it changes near its ends. A tree would look through several nodes for
-/// each change, and has capacity for eleven entries where most of many thousand interfaces have one or two.
+/// An ordered map that stays a sorted list as long as changes occur near the ends. A B-tree would traverse several
+/// nodes per change and allocate space for eleven entries, whereas most of the many thousands of interfaces have only
+/// one or two.
 pub(super) enum SortedMap<K, V> {
     List(VecDeque<(K, V)>),
     Tree(BTreeMap<K, V>),
@@ -39,7 +41,7 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
         }
     }
 
-    /// The first entry within a lower bound.
+    /// Returns the first entry whose key satisfies the lower bound `from`.
     pub(super) fn next(&self, from: Bound<&K>) -> Option<(&K, &V)> {
         let range = (from, Bound::Unbounded);
         match self {
@@ -52,7 +54,7 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
         }
     }
 
-    /// All entries, in order.
+    /// Iterates over all entries in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let (list, tree) = match self {
             Self::List(list) => (Some(list), None),
@@ -62,7 +64,8 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
         list.chain(tree.into_iter().flatten())
     }
 
-    /// Adds, replaces or removes an entry: `change` gets what was there.
+    /// Inserts, replaces or removes the entry for `key`. `change` receives the old value and returns the new value,
+    /// where `None` means no entry.
     pub(super) fn change(&mut self, key: K, change: impl FnOnce(Option<V>) -> Option<V>) {
         let list = match self {
             Self::List(list) => list,
@@ -84,7 +87,7 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
             }
             (Err(at), Some(after)) => {
                 if list.capacity() == 0 {
-                    // The list itself would reserve four entries at first.
+                    // Save memory: `VecDeque` would otherwise allocate four entries on the first insertion.
                     list.reserve_exact(1);
                 }
                 list.insert(at, (key, after));
@@ -92,7 +95,7 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
         }
     }
 
-    /// Removes the entries in a range, and hands each to `gone`.
+    /// Removes the entries whose keys are in `range`, and passes each removed entry to `gone`.
     pub(super) fn remove_range(&mut self, range: Range<K>, mut gone: impl FnMut(K, V)) {
         if let Self::List(list) = self {
             let from = list.partition_point(|(key, _)| *key < range.start);
@@ -111,7 +114,8 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
     }
 }
 
-/// Where a key is in a list, or where it belongs. The ends are looked at first.
+/// Searches a sorted list like `binary_search`: returns `Ok` with the key's position, or `Err` with the insertion
+/// point. Checks both ends first, where most accesses occur.
 fn search<K: Ord, V>(list: &VecDeque<(K, V)>, key: &K) -> Result<usize, usize> {
     if list.back().is_none_or(|(last, _)| last < key) {
         Err(list.len())
@@ -122,14 +126,15 @@ fn search<K: Ord, V>(list: &VecDeque<(K, V)>, key: &K) -> Result<usize, usize> {
     }
 }
 
-/// Releases the memory that entries took which are gone: nobody counts it.
+/// Shrinks a list that is mostly empty, because unused capacity is not counted toward the write buffer's size limit.
 fn release_memory<T>(list: &mut VecDeque<T>) {
     if list.capacity() > 4 * (list.len() + 1) {
         list.shrink_to(2 * list.len());
     }
 }
 
-/// Adds, replaces or removes an entry of a tree: `change` gets what was there.
+/// Inserts, replaces or removes the entry for `key` in `tree`. `change` receives the old value and returns the new
+/// value, where `None` means no entry.
 fn change_in_tree<K: Ord, V: Default>(
     tree: &mut BTreeMap<K, V>,
     key: K,

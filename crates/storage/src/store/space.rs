@@ -1,7 +1,7 @@
-//! The disk space of the state store: how much it takes, how much of that it needs, and how the rest is freed.
+//! Measures the state store's disk usage, estimates how much of the data is live, and reclaims the rest.
 //!
-//! Deleted rows stay in the table files until a compaction rewrites these, and the old files stay for as long as a
-//! snapshot links to them. So space comes back in three steps: a flush, a compaction, and a new snapshot.
+//! Deleted rows stay in the table files until a compaction rewrites the files, and the old files stay as long as a
+//! snapshot links to them. Reclaiming space therefore takes three steps: a flush, a compaction, and a new snapshot.
 
 use super::StateStore;
 use super::backend::Backend;
@@ -16,29 +16,30 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Disk space of the state and its snapshots, in bytes. A file that they share counts once.
+/// The disk usage of the state and the snapshots, in bytes. A hard-linked file is counted only once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreUsage {
-    /// All files.
+    /// The total size of all files of the state and the snapshots.
     pub file_bytes: u64,
-    /// The table files in use.
+    /// The size of the table files that the state currently uses.
     pub table_bytes: u64,
-    /// Table files that only a snapshot still needs.
+    /// The size of the table files that the state has replaced but the newest Raft snapshot still retains.
     pub pinned_bytes: u64,
-    /// Table files that only the snapshots of backups still need.
+    /// The size of the table files that only snapshots pinned for backups still retain.
     pub backup_bytes: u64,
-    /// Table files that a compaction or a flush is writing, or has just replaced.
+    /// The size of the table files that a compaction or flush is still writing, or has replaced but not yet deleted.
     pub transient_bytes: u64,
-    /// Changes in memory, which the next flush writes.
+    /// The size of the changes that are buffered in memory for the next flush.
     pub buffered_bytes: u64,
-    /// What a compaction would leave of the table files; `None` before the first [estimate](StateStore::estimate).
+    /// The size that the table files would have after a full compaction, or `None` before the first
+    /// [estimate](StateStore::estimate).
     pub live_bytes: Option<u64>,
-    /// The most that a step of [`StateStore::compact_step`] writes before it frees anything.
+    /// The maximum number of bytes that one [`StateStore::compact_step`] writes before any space is freed.
     pub compaction_bytes: u64,
 }
 
 impl StoreUsage {
-    /// What a compaction and a new snapshot would free.
+    /// Returns the number of bytes that a compaction followed by a new snapshot would free.
     #[must_use]
     pub fn reclaimable_bytes(&self) -> u64 {
         let live = self.live_bytes.unwrap_or(self.table_bytes);
@@ -46,27 +47,28 @@ impl StoreUsage {
     }
 }
 
-/// One name of a table file, in the state or in a snapshot.
+/// A path of a table file, in the state or in a snapshot. A hard-linked file has one `TableFile` per path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableFile {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// True if it is in the snapshot of a backup.
+    /// True if the path is in a snapshot that is pinned for a backup.
     pub is_for_backup: bool,
 }
 
-/// The totals of an estimate, in bytes.
+/// The totals over all key ranges of an estimate of the store's live data, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Estimated {
     live: u64,
-    /// The same without compression, but no more than each range takes now.
+    /// The uncompressed size of the live rows, with each key range capped at its current size on disk.
     live_raw: u64,
-    /// What had been written to the store by then. Later writes count as live.
+    /// The engine's counter of written bytes at the time of the estimate. Everything written later is assumed to be
+    /// live.
     written: u64,
 }
 
 impl StateStore {
-    /// Measures the store's files. Blocks while the disk or RocksDB does.
+    /// Measures the store's disk usage. May block on the disk or on RocksDB.
     #[must_use]
     pub fn usage(&self) -> StoreUsage {
         let buffer = self.engine();
@@ -85,7 +87,7 @@ impl StateStore {
         let now = |estimated: Estimated, bytes: u64| {
             (bytes + sizes.written.saturating_sub(estimated.written)).min(sizes.tables)
         };
-        // With an allowance for the error of the estimate.
+        // Bound a compaction's output by the uncompressed live data, plus 1/16 for estimation error.
         let output = estimated.map_or(sizes.tables, |estimate| {
             now(estimate, estimate.live_raw + estimate.live_raw / 16)
         });
@@ -101,10 +103,10 @@ impl StateStore {
         }
     }
 
-    /// Lists the table files of the state and of all snapshots. Blocks while the disk does.
+    /// Lists the table files of the state and of all snapshots, with blocking I/O.
     ///
     /// # Errors
-    /// A disk that refuses.
+    /// If a directory can't be read.
     pub fn table_files(&self) -> Result<Vec<TableFile>, StoreError> {
         let Backend::Directory(state) = self.backend() else {
             return Ok(Vec::new());
@@ -114,7 +116,7 @@ impl StateStore {
             for name in list(parent)? {
                 let directory = parent.join(&name);
                 let names = match list(&directory) {
-                    // It may have been removed meanwhile.
+                    // The directory may have been deleted since the parent was listed.
                     Err(_) if !directory.is_dir() => continue,
                     names => names?,
                 };
@@ -122,7 +124,8 @@ impl StateStore {
                     path: directory.join(file),
                     is_for_backup: name.starts_with(PINNED),
                 });
-                // RocksDB numbers its files. The one in the making has the same name each time.
+                // Skip the file that a flush is writing. Unlike RocksDB's numbered files, it reuses one name and so
+                // can't be identified by its path.
                 let is_numbered = |path: &Path| !path.ends_with(NEW_TABLE);
                 files.extend(all.filter(|file| is_table(&file.path) && is_numbered(&file.path)));
             }
@@ -130,11 +133,11 @@ impl StateStore {
         Ok(files)
     }
 
-    /// Estimates, for ranges of keys in order, what a flush and a compaction would leave of them. Reads a sample on a
-    /// thread of its own: some 8 MiB, and up to 192 MiB where payloads have hundreds of kibibytes.
+    /// Estimates how much of each key range would survive a flush and a compaction. The ranges are in key order. Reads
+    /// a sample on a separate thread: typically about 8 MiB, and up to 192 MiB if payloads are hundreds of KiB each.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub async fn estimate(&self) -> Result<Vec<RangeEstimate>, StoreError> {
         let store = self.clone();
         let estimate = move || {
@@ -155,14 +158,15 @@ impl StateStore {
         self.backend().run_blocking("ordo-estimate", estimate).await
     }
 
-    /// Returns true if the next flush deletes or replaces a row that an estimate has sampled. Reads only memory.
+    /// Returns true if the next flush will delete or overwrite a row that was sampled for `ranges`, which suggests that
+    /// the estimate is stale. Does no disk I/O.
     #[must_use]
     pub fn changes_sample(&self, ranges: &[RangeEstimate]) -> bool {
         self.engine().changes_sample(ranges)
     }
 
-    /// Pauses automatic compactions, and waits for the one in progress. The space that is free after this is there for
-    /// [`Self::compact_step`].
+    /// Pauses automatic compactions and waits for any running compaction, so that the disk space which is then free
+    /// remains available to [`Self::compact_step`].
     ///
     /// # Errors
     /// If no thread can be started.
@@ -172,8 +176,8 @@ impl StateStore {
         self.backend().run_blocking("ordo-compact", pause).await
     }
 
-    /// Compacts the beginning of the keys from `first` up to `end`, and returns the key at which to continue, if there
-    /// is more. The space is free after [`Self::renew_snapshot`].
+    /// Compacts a bounded initial part of the key range `first..end`. Returns the key at which to continue, or `None`
+    /// if the range is done. The space is freed only after [`Self::renew_snapshot`].
     ///
     /// # Errors
     /// If no thread can be started.
@@ -182,17 +186,19 @@ impl StateStore {
         first: Vec<u8>,
         end: Vec<u8>,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        // The thread has no handle to the store, which cancels the compaction when it is closed or replaced.
+        // The thread holds only the engine and not the store, so that the store can still be closed or replaced, which
+        // cancels the compaction.
         let engine = self.engine().shared_engine();
         let compact = move || Ok(engine.compact_step(&first, &end));
         self.backend().run_blocking("ordo-compact", compact).await
     }
 
-    /// Flushes what was saved, and replaces the snapshot, if there is one, by one of the table files now in use.
-    /// Consensus need not know: it asks for the newest snapshot whenever it sends one.
+    /// Flushes the saved state, and replaces the existing snapshot, if any, with a snapshot of the current table files.
+    /// This releases the files that compactions have replaced. Consensus need not be told, because it requests the
+    /// newest snapshot for every transfer.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub async fn renew_snapshot(&self) -> Result<(), StoreError> {
         let store = self.clone();
         let renew = move || match store.snapshots().newest() {
@@ -204,14 +210,16 @@ impl StateStore {
 }
 
 impl WriteBuffer {
-    /// See [`StateStore::changes_sample`].
+    /// Returns true if a buffered change affects a row that was sampled for `ranges`. See
+    /// [`StateStore::changes_sample`].
     pub(super) fn changes_sample(&self, ranges: &[RangeEstimate]) -> bool {
         let mut keys = ranges.iter().flat_map(|range| &range.sampled_keys);
         keys.any(|key| self.changes(key))
     }
 }
 
-/// Adds up files by inode. Files come and go meanwhile, so one that cannot be read is left out.
+/// Sums file sizes, counting each inode once. Unreadable files are skipped, because files are created and deleted
+/// concurrently.
 #[derive(Default)]
 struct Files {
     seen: BTreeSet<u64>,
@@ -219,7 +227,7 @@ struct Files {
 }
 
 impl Files {
-    /// Adds the files of a directory, and returns the bytes of the table files among them that were not seen before.
+    /// Counts the files in `directory`, and returns the size of those table files that had not been counted before.
     fn add(&mut self, directory: &Path) -> u64 {
         let mut tables = 0;
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -236,7 +244,8 @@ impl Files {
         tables
     }
 
-    /// The same for each directory in `parent`.
+    /// Counts the files in each subdirectory of `parent`, and returns the size of those table files that had not been
+    /// counted before.
     fn add_directories(&mut self, parent: &Path) -> u64 {
         let directories = fs::read_dir(parent).into_iter().flatten().flatten();
         directories.map(|entry| self.add(&entry.path())).sum()

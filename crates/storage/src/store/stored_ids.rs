@@ -1,4 +1,4 @@
-//! Reads the ids that the store knows for deduplication.
+//! Reads the message ids that are stored on disk for deduplication.
 
 use super::engine::Cursor;
 use super::{StateStore, keys};
@@ -7,10 +7,11 @@ use ordo_core::{InterfaceId, Key, MessageId, Row, Sequence, StoredId};
 use std::collections::BTreeSet;
 
 impl StateStore {
-    /// The sequence of each of these messages that has a row, by one point read for each.
+    /// Looks up each message id in `wanted` with a point read. Returns the sequences in the same order, with `None` for
+    /// an id that is not stored.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn stored_sequences(
         &self,
         wanted: &[(InterfaceId, StoredId)],
@@ -37,11 +38,11 @@ impl StateStore {
         })
     }
 
-    /// The messages that came under an id, with any contents. They are few, since an id can be used again only after a
-    /// whole window of other messages, or a discard.
+    /// Returns the sequences of all messages that were ingested under `message_id`, whatever their contents. There are
+    /// few, because an id can be reused only after a whole deduplication window of other messages, or after a discard.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn uses_of_id(
         &self,
         interface: InterfaceId,
@@ -56,10 +57,11 @@ impl StateStore {
         Ok(uses)
     }
 
-    /// Passes an interface's ids to `see` in ascending order, starting at `from`, until that returns false.
+    /// Calls `see` with each of an interface's stored message ids and the id's sequence, in ascending order of id
+    /// starting at `from`, until `see` returns false.
     ///
     /// # Errors
-    /// Damage, or a disk that refuses.
+    /// If the stored data is corrupt or an I/O operation fails.
     pub fn each_stored_id(
         &self,
         interface: InterfaceId,

@@ -1,6 +1,7 @@
-//! A plain map as the engine of this crate's unit tests.
+//! An in-memory engine for this crate's unit tests.
 //!
-//! They cannot use the engine of `ordo-test-support`, which implements the traits of another build of this crate.
+//! The unit tests cannot use the engine of `ordo-test-support`, which implements the traits of a different build of
+//! this crate.
 
 use super::engine::{Batch, Cursor, Engine, ReadJob, Sizes};
 use crate::error::StoreError;

@@ -1,7 +1,7 @@
-//! Reads bodies ahead for streams that are about to send them, on threads that may wait for a disk.
+//! Prefetches message bodies on blocking threads, for streams that are about to send the bodies.
 //!
-//! Streams run on the async runtime that consensus uses too, where waiting for the disk would delay all other tasks.
-//! Only a few streams read ahead at once, because the log uses the same disk.
+//! Streams share the async runtime with consensus, so a blocking disk read would delay all other tasks. Only a few
+//! streams may prefetch at once, because the Raft log uses the same disk.
 
 use super::StateStore;
 use super::cache::BodyCache;
@@ -10,24 +10,24 @@ use crate::lock::lock;
 use ordo_core::{BodyId, InterfaceId, Key};
 use std::time::{Duration, Instant};
 
-/// Location of a message's body: see [`StateStore::body`].
+/// The values that identify a message's stored payload and headers; see [`StateStore::body`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyLocation {
     /// The message's interface.
     pub interface: InterfaceId,
-    /// Its payload and headers.
+    /// The id under which the message's payload and headers are stored.
     pub body: BodyId,
-    /// Its header rows: bit i is row i.
+    /// The bit set of the message's header rows. Bit 0 stands for the ingested headers, and bit n for the changes made
+    /// by stage n - 1.
     pub header_rows: u64,
 }
 
 impl StateStore {
-    /// Reads the bodies in `wanted` that are not cached, until `bytes_max` is reached, on a thread that may wait for
-    /// the disk. An async thread that calls [`StateStore::body`] afterwards finds them in memory. Only RocksDB and the
-    /// operating system keep the data, so that no outdated body can be returned.
+    /// Prefetches the uncached bodies in `wanted`, up to about `bytes_max`, on a blocking thread, so that a following
+    /// [`StateStore::body`] on an async thread does not wait for the disk. The data goes only into the caches of
+    /// RocksDB and the operating system. Adding it to the body cache could make a stale body visible.
     ///
-    /// Returns the time that this took; `None` if there was nothing to read. Errors will show again in the read that
-    /// follows.
+    /// Returns the elapsed time, or `None` if there was nothing to read. Errors are left to the read that follows.
     pub async fn warm(&self, wanted: &[BodyLocation], bytes_max: usize) -> Option<Duration> {
         if self.driver() == Driver::Tasks {
             return None;
@@ -56,7 +56,7 @@ impl StateStore {
                 }
             }
         };
-        // If it panics, the read that follows does so, too.
+        // A panic can be ignored here, because the actual read that follows will panic too.
         let _ = tokio::task::spawn_blocking(read).await;
         drop(permit);
         Some(began.elapsed())

@@ -1,8 +1,8 @@
-//! Writes the changes of applied entries, and flushes them.
+//! Writes the changes of applied entries to the store, and flushes them.
 //!
-//! Rows that are read back from the store, such as bodies, are written after each apply batch. Those of the state in
-//! memory are written only before a flush, so a message that is delivered by then never costs such a row, however often
-//! it changed.
+//! Rows that are read back from the store, such as message bodies, are written after each apply batch. Rows that mirror
+//! the in-memory state are written only by a *save*, before a flush. A message that is delivered before the next save
+//! never gets such a row, however often the message changed.
 
 use super::engine::Batch;
 use super::meta::{self, Applied};
@@ -11,15 +11,16 @@ use crate::error::StoreError;
 use crate::lock::lock;
 use ordo_core::{Mutation, State};
 
-/// Rows of the state in memory that are written in one go.
+/// The number of rows that a save writes per acquisition of the write buffer's lock.
 const SAVED_AT_ONCE: usize = 1_000;
 
-/// Changes that the cache takes while it is locked.
+/// The number of mutations that are applied to the body cache per acquisition of the cache's lock.
 const CACHED_AT_ONCE: usize = 16;
 
 impl StateStore {
-    /// Writes what an apply batch changed of the rows that are read from here, and empties the list. Returns how much
-    /// there is since the last [save](Self::save) of the others, in percent of what there should be at most.
+    /// Writes an apply batch's `mutations` to the write buffer and the body cache, and clears the list. The mutations
+    /// cover only rows that are read back from the store; the in-memory state's rows wait for the next
+    /// [save](Self::save). Returns how full the write buffer's current table is, in percent.
     pub(crate) fn write(
         &self,
         mutations: &mut Vec<Mutation>,
@@ -30,7 +31,8 @@ impl StateStore {
             self.engine().write(put)
         })?;
         for some in mutations.chunks_mut(CACHED_AT_ONCE) {
-            // Streams read bodies all the time, and must not wait for a whole batch.
+            // Release the lock between chunks, because streams read bodies constantly and must not wait for a whole
+            // batch.
             lock(&self.inner.cache).follow(some);
         }
         mutations.clear();
@@ -38,12 +40,13 @@ impl StateStore {
         Ok(percent)
     }
 
-    /// Returns true if nothing was applied since the last [save](Self::save).
+    /// Returns true if no entry has been applied since the in-memory state was last [saved](Self::save) to the store.
     pub(crate) fn is_saved(&self) -> bool {
         self.applied().last_log_id == lock(&self.inner.saved).last_log_id
     }
 
-    /// Writes some of the changes that [`save`](Self::save) would write, ahead of it: see [`State::take_ahead`].
+    /// Writes some of the changes that the next [`save`](Self::save) would write, to shorten that save. `left` is the
+    /// number of changed interfaces still to visit, and is counted down; see [`State::take_ahead`].
     pub(crate) fn save_ahead(&self, state: &mut State, left: &mut usize) -> Result<(), StoreError> {
         let some = state.take_ahead(left);
         self.checked(|| {
@@ -52,15 +55,16 @@ impl StateStore {
         })
     }
 
-    /// Writes all other changes, together with the last applied log id, and the membership if it changed. With them the
-    /// store is complete, and is flushed as it is now.
+    /// Writes the in-memory state's unsaved changes, the last applied log id, and the membership if it changed. The
+    /// write buffer then holds a consistent state at the applied index, and a flush of that state is started.
     pub(crate) fn save(&self, state: &mut State) -> Result<(), StoreError> {
         let applied = self.applied();
         let mut saved = lock(&self.inner.saved);
         let meta = meta::rows(&saved, &applied, state.level());
         self.checked(|| {
             let engine = self.engine();
-            // Readers wait while a part is written. Nothing is flushed before the last one.
+            // Write in chunks, because readers are blocked during each write. Atomicity is preserved, because nothing
+            // is flushed before the last chunk.
             state.save(&mut |rows| {
                 let mut parts = rows.chunks(SAVED_AT_ONCE);
                 parts.try_for_each(|part| {
@@ -75,10 +79,10 @@ impl StateStore {
         Ok(())
     }
 
-    /// Makes everything durable that [`MachineHandle::save`](crate::MachineHandle::save) has handed over.
+    /// Makes the state durable as of the last [`MachineHandle::save`](crate::MachineHandle::save).
     ///
     /// # Errors
-    /// A disk that refuses.
+    /// If an I/O operation fails.
     pub fn flush(&self) -> Result<(), StoreError> {
         let index = lock(&self.inner.saved).index();
         self.checked(|| self.engine().flush())?;
@@ -86,26 +90,28 @@ impl StateStore {
         Ok(())
     }
 
-    /// The reason why writes are about to stall, if they are. Ingest must be refused then.
+    /// Returns a human-readable reason if writes are about to stall because the disk can't keep up. The caller must
+    /// then refuse ingest.
     #[must_use]
     pub fn behind(&self) -> Option<String> {
         let engine = self.engine();
-        // A table may be written long after the last entry: nobody else would notice that it failed.
+        // Check for a failed background flush here. A flush can fail long after the last applied entry, and no write
+        // would then notice the error.
         if let Err(error) = engine.check() {
             self.fail(&error);
         }
         engine.behind()
     }
 
-    /// The bytes that flushes have written, and true if a write buffer waits for one.
+    /// Returns the total bytes that flushes have written, and whether any buffered table is waiting to be flushed.
     #[must_use]
     pub fn flush_progress(&self) -> (u64, bool) {
         let buffer = self.engine();
         (buffer.engine().sizes().written, buffer.waiting_tables() > 0)
     }
 
-    /// Pauses automatic compactions while the disk has no space for them, and resumes them. Call this several times a
-    /// second: one compaction follows another without a write in between.
+    /// Pauses automatic compactions while the disk lacks space for them, and resumes them otherwise. Call this several
+    /// times per second, because RocksDB can start one compaction after another without any write in between.
     pub fn regulate_compaction(&self) {
         self.engine().engine().regulate();
     }

@@ -1,9 +1,10 @@
-//! A buffer of changed rows in front of an engine.
+//! Buffers changed rows in memory in front of an engine.
 //!
-//! Most rows of a message are gone once it is delivered. They come and go here, in tables in memory. A table ends when
-//! the rows of the state in memory were added to it, so that it is complete; what is left in it then is written to the
-//! engine in one batch and in key order, and durable with it. So a crash leaves the engine as it was between two apply
-//! batches, and the log replays from there.
+//! Most of a message's rows are deleted on delivery, so they live and die in the buffer's in-memory tables without
+//! reaching the disk. The current table is *frozen* once the in-memory state has been saved into it, so that the table
+//! completes a consistent state. The remaining rows are then flushed to the engine in key order, as one atomic and
+//! durable batch. A crash therefore leaves the engine at a boundary between apply batches, from which the log is
+//! replayed.
 
 use super::engine::{AfterRead, Batch, Cursor, Engine, ReadJob};
 use super::keys;
@@ -17,32 +18,36 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::thread::{self, JoinHandle};
 
-/// Number of full tables that wait to be written at which ingest is refused. Writes go on, and take memory.
+/// The number of in-memory tables awaiting a flush at which ingest is refused. Other writes continue, and use more
+/// memory.
 const TABLES_BEHIND: usize = 3;
-/// Number of full tables at which whoever ends the next one waits until one of them is written. Ingest is refused long
-/// before on a leader; a follower whose disk is slow would take ever more memory otherwise.
+/// The number of in-memory tables awaiting a flush at which the machine thread blocks until a flush completes. A leader
+/// refuses ingest long before that, but a follower with a slow disk would otherwise use unbounded memory.
 const TABLES_MAX: usize = 6;
-/// Steps of a cursor that take about as long as a seek.
+/// The number of cursor steps that cost about as much as one seek.
 const STEPS_PER_SEEK: usize = 8;
 
-/// An engine whose rows are changed in memory first.
+/// A write-back buffer in front of an engine. Changes collect in in-memory tables, which are flushed to the engine in
+/// the background.
 pub(crate) struct WriteBuffer {
     shared: Arc<Shared>,
     writers: Mutex<Vec<JoinHandle<()>>>,
     driver: Driver,
-    /// Size at which a table is written to the engine.
+    /// The size in bytes at which the current table counts as full and should be flushed.
     table_bytes_max: usize,
-    /// The last estimate of this engine's live rows.
+    /// The latest estimate of how much of this engine's data is live.
     estimated: Mutex<Option<Estimated>>,
 }
 
+/// The part of a write buffer that is shared with the flush threads.
 struct Shared {
     engine: Arc<dyn Engine>,
-    /// Oldest first. The last one takes the changes; the others are full and wait to be written to the engine.
+    /// The in-memory tables, oldest first. The last table receives new changes; the others are frozen and await a flush
+    /// to the engine.
     tables: RwLock<Vec<Table>>,
-    /// Held while tables are written to the engine, so that they get there in order.
+    /// Held while a table is flushed, so that tables reach the engine in order.
     writing: Mutex<()>,
-    /// Signalled, with this lock, when a table was written or could not be.
+    /// The mutex and condition variable that are signaled whenever the flush of a table completes or fails.
     wrote: (Mutex<()>, Condvar),
     failure: OnceLock<StoreError>,
 }
@@ -66,7 +71,8 @@ impl WriteBuffer {
         }
     }
 
-    /// Ends the current table, and writes it to the engine: on a thread, if there are threads.
+    /// Freezes the current table and flushes it to the engine: on a background thread in production, and synchronously
+    /// in a simulation. Blocks while too many tables await a flush.
     pub(crate) fn end_table(&self) -> Result<(), StoreError> {
         self.shared.end_table();
         if self.driver == Driver::Tasks {
@@ -76,7 +82,7 @@ impl WriteBuffer {
         let writer = thread::Builder::new()
             .name("ordo-state-flush".to_owned())
             .spawn(move || {
-                // The next write returns the error, and so do a flush and the look at how far the disk is behind.
+                // The error is stored, and is reported by the next write, flush or backpressure check.
                 let _ = shared.write_full_tables();
             });
         let Ok(writer) = writer else {
@@ -91,10 +97,10 @@ impl WriteBuffer {
 }
 
 impl Drop for WriteBuffer {
-    /// Whoever opens the engine's directory next must find it closed.
+    /// Waits for the flush threads and cancels compactions, so that the engine's directory can be reopened afterwards.
     fn drop(&mut self) {
         for writer in lock(&self.writers).drain(..) {
-            // A panic is the same as a crash here: what was not flushed is replayed.
+            // A panic in a flush thread is equivalent to a crash: the unflushed changes are replayed from the log.
             let _ = writer.join();
         }
         self.shared.engine.end_writes();
@@ -106,7 +112,7 @@ impl Shared {
         self.tables.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends the current table, if there is anything in it.
+    /// Freezes the current table and starts a new one, unless the current table is empty.
     fn end_table(&self) {
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         if tables.last().is_some_and(|last| !read(last).is_empty()) {
@@ -114,7 +120,7 @@ impl Shared {
         }
     }
 
-    /// Waits until fewer than [`TABLES_MAX`] full tables are left, while a thread writes them.
+    /// Blocks until the flush threads have reduced the number of frozen tables to fewer than [`TABLES_MAX`].
     fn wait_for_capacity(&self) -> Result<(), StoreError> {
         let (lock_of, wrote) = &self.wrote;
         let mut seen = lock(lock_of);
@@ -125,7 +131,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes all full tables to the engine, the oldest first.
+    /// Flushes all frozen tables to the engine, oldest first.
     fn write_full_tables(&self) -> Result<(), StoreError> {
         loop {
             let _writing = lock(&self.writing);
@@ -138,7 +144,8 @@ impl Shared {
                 .engine
                 .write(&mut |batch| read(&oldest).write_to(batch));
             match &written {
-                // Only now: until here it is read from the table.
+                // Drop the table only after the write has succeeded, because until then readers can get the rows only
+                // from the table.
                 Ok(()) => drop(
                     self.tables
                         .write()
@@ -167,7 +174,8 @@ fn read(table: &Table) -> RwLockReadGuard<'_, RowTable> {
 }
 
 impl WriteBuffer {
-    /// Adds a batch to the current table. Returns how full that is, in percent; at 100 it should end.
+    /// Adds a batch to the current table. Returns how full the table is, in percent; at 100 the table should be
+    /// flushed.
     pub(crate) fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<usize, StoreError> {
         self.shared.check()?;
         self.shared.engine.is_buffered(fill);
@@ -178,7 +186,7 @@ impl WriteBuffer {
         Ok(table.bytes() * 100 / self.table_bytes_max)
     }
 
-    /// The value of `key`.
+    /// Returns the value of `key` from the newest table that has a change for the key, or else from the engine.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         for table in self.shared.tables().iter().rev() {
             match read(table).find(key) {
@@ -190,11 +198,12 @@ impl WriteBuffer {
         self.shared.engine.get(key)
     }
 
-    /// The values of `keys`, in their order. Each table is locked once, and the engine is asked once.
+    /// Returns the values of `keys`, in the same order. Locks each table once, and makes one call to the engine.
     pub(crate) fn get_many(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         let mut values = vec![None; keys.len()];
         let mut missing: Vec<usize> = (0..keys.len()).collect();
-        // Neighbouring keys share the nodes of a tree, and the engine's filter blocks.
+        // Look the keys up in sorted order for locality: neighboring keys share tree nodes and the engine's filter
+        // blocks.
         missing.sort_unstable_by_key(|index| &keys[*index]);
         for table in self.shared.tables().iter().rev() {
             let table = read(table);
@@ -216,13 +225,15 @@ impl WriteBuffer {
         Ok(values)
     }
 
-    /// Like [`Self::get`], for keys that are asked for in ascending order and are close to each other: one cursor reads
-    /// the engine's rows. With `is_bulk` they leave no trace in its cache.
+    /// Returns a lookup function like [`Self::get`] that reads the engine through a single cursor. The keys must be
+    /// requested in ascending order, and should be close together. With `is_bulk`, the reads do not fill the engine's
+    /// cache.
     pub(crate) fn getter(
         &self,
         is_bulk: bool,
     ) -> impl FnMut(&[u8]) -> Result<Option<Vec<u8>>, StoreError> + '_ {
-        // In this order, as for a cursor.
+        // Capture the tables before opening the engine's cursor, so that a table that is flushed in between is not
+        // missed.
         let tables = self.shared.tables().clone();
         let mut cursor = if is_bulk {
             self.shared.engine.scan()
@@ -256,7 +267,7 @@ impl WriteBuffer {
         }
     }
 
-    /// Returns true if the engine's row of this key will be replaced or deleted by a flush.
+    /// Returns true if a buffered change will overwrite or delete the engine's row for `key` at the next flush.
     pub(crate) fn changes(&self, key: &[u8]) -> bool {
         let changes = |table: &Table| !matches!(read(table).find(key), Found::Nothing);
         self.shared.tables().iter().any(changes)
@@ -270,19 +281,21 @@ impl WriteBuffer {
         *lock(&self.estimated) = Some(estimated);
     }
 
-    /// The engine, for work that may outlast this buffer.
+    /// Returns a shared handle to the engine, for work that may outlive this buffer.
     pub(crate) fn shared_engine(&self) -> Arc<dyn Engine> {
         Arc::clone(&self.shared.engine)
     }
 
-    /// A cursor over the rows that are read in order. It may see some of what is written later.
+    /// Returns a cursor that merges the buffered tables with the engine. Only key kinds from `keys::EVENT` up are
+    /// supported, because the tables keep most other rows unordered. The cursor may see some later writes.
     pub(crate) fn cursor(&self) -> MergedCursor<Box<dyn Cursor + '_>> {
-        // In this order: a table that is written meanwhile is seen twice, and not never.
+        // Capture the tables before opening the engine's cursor. A table that is flushed in between is then seen twice,
+        // which is harmless, instead of being missed.
         let tables = self.shared.tables().clone();
         MergedCursor::new(tables, self.shared.engine.cursor())
     }
 
-    /// Like [`Self::cursor`], for the rows before `end`. They leave no trace in the engine's cache.
+    /// Like [`Self::cursor`], but stops before the key `end` and does not fill the engine's cache.
     pub(crate) fn scan_before(&self, end: &[u8]) -> MergedCursor<Box<dyn Cursor + '_>> {
         let tables = self.shared.tables().clone();
         let mut cursor = MergedCursor::new(tables, self.shared.engine.scan_before(end));
@@ -290,24 +303,24 @@ impl WriteBuffer {
         cursor
     }
 
-    /// The engine, which has only what was flushed.
+    /// Returns the underlying engine, which contains only the flushed rows.
     pub(crate) fn engine(&self) -> &dyn Engine {
         &*self.shared.engine
     }
 
-    /// Makes all tables that have ended durable.
+    /// Flushes all frozen tables to the engine, which makes them durable. The current table is not flushed.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
         self.shared.write_full_tables()
     }
 
-    /// Flushes, and puts a copy of the map into `directory`, which must not exist. The map itself does not change.
+    /// Flushes the frozen tables, and writes a copy of the engine to `directory`, which must not exist yet.
     pub(crate) fn checkpoint(&self, directory: &Path) -> Result<(), StoreError> {
         self.flush()?;
         self.shared.engine.checkpoint(directory)
     }
 
-    /// Calls `done` with a cursor over everything that the tables which have ended make of the map, in key order; on
-    /// another thread, if threads are used.
+    /// Calls `done` with a cursor over the state as of the last save: the engine merged with the frozen tables, but not
+    /// the current table. An engine that uses threads runs `done` on another thread.
     pub(crate) fn read_in_background(&self, done: ReadJob) {
         let mut tables = self.shared.tables().clone();
         tables.pop();
@@ -319,22 +332,23 @@ impl WriteBuffer {
         Arc::clone(&self.shared.engine).read_in_background(Box::new(read_all));
     }
 
-    /// Called when this store becomes the one in use.
+    /// Tells the engine that it replaces the previous engine, during the installation of a snapshot.
     pub(crate) fn take_over(&self) {
         self.shared.engine.take_over();
     }
 
-    /// Called when the store is no longer needed: its directory is removed with the last handle.
+    /// Marks the engine as replaced, so that its directory is deleted when the last handle is dropped.
     pub(crate) fn retire(&self) {
         self.shared.engine.retire();
     }
 
-    /// Returns the error with which a table could not be written, if there was one.
+    /// Returns the error of a failed flush, if there has been one.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.shared.check()
     }
 
-    /// The reason why writes take more and more memory, if they do: data is written faster than the disk takes it.
+    /// Returns a human-readable reason if the disk can't keep up with writes, so that unflushed tables or uncompacted
+    /// files are accumulating.
     pub(crate) fn behind(&self) -> Option<String> {
         let waiting = self.waiting_tables();
         if waiting >= TABLES_BEHIND {
@@ -345,28 +359,28 @@ impl WriteBuffer {
         self.shared.engine.behind()
     }
 
-    /// The number of tables that wait to be written.
+    /// Returns the number of frozen tables that await a flush.
     pub(crate) fn waiting_tables(&self) -> usize {
         self.shared.tables().len() - 1
     }
 
-    /// Bytes of changes that the engine does not have yet, for metrics.
+    /// Returns the size in bytes of the changes that have not been flushed to the engine, for metrics.
     pub(crate) fn buffered_bytes(&self) -> u64 {
         let tables = self.shared.tables();
         tables.iter().map(|table| read(table).bytes() as u64).sum()
     }
 }
 
-/// A cursor over tables and the engine below them, whose own cursor is behind the pointer `C`.
+/// A cursor that merges the write buffer's tables with the engine's rows. `C` is a pointer to the engine's cursor.
 pub(crate) struct MergedCursor<C> {
-    /// Oldest first, each with its next change.
+    /// The tables, oldest first, each with the next change that the cursor has yet to consume from that table.
     tables: Vec<(Table, Option<NextChange>)>,
     engine: C,
     end: Option<Vec<u8>>,
     item: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-/// A key and the value that it gets; `None` if it is deleted.
+/// A changed row's key and new value. The value is `None` if the row is deleted.
 type NextChange = (Vec<u8>, Option<Vec<u8>>);
 
 impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
@@ -379,13 +393,14 @@ impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
         }
     }
 
-    /// Makes it end before this key from its next move on. Without an end, it looks for the next row among all the
-    /// deleted ones that follow, such as the expired ids of other interfaces.
+    /// Sets an exclusive upper bound, which takes effect at the cursor's next move. Without a bound, finding the next
+    /// live row could scan many deleted rows, such as the expired ids of other interfaces.
     pub(crate) fn end_before(&mut self, end: Vec<u8>) {
         self.end = Some(end);
     }
 
-    /// Moves the engine and the oldest `tables` to the end of a range that a later table has deleted.
+    /// Advances the engine's cursor and the oldest `tables` tables to `end`, skipping a key range that a newer table
+    /// has deleted.
     fn skip_to(&mut self, end: &[u8], tables: usize) {
         if self.engine.item().is_some_and(|(key, _)| key < end) {
             self.engine.seek(end);
@@ -397,7 +412,7 @@ impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
         }
     }
 
-    /// Takes the next row that is not deleted.
+    /// Advances to the next row that is not deleted. For each key, the newest table's change wins.
     fn take_next(&mut self) {
         self.item = None;
         while self.item.is_none() {
@@ -440,8 +455,10 @@ fn owned(change: Option<(&[u8], Option<&[u8]>)>) -> Option<NextChange> {
 }
 
 impl<C: DerefMut<Target: Cursor>> Cursor for MergedCursor<C> {
+    /// Moves to the first live row at or after `key`.
+    ///
     /// # Panics
-    /// For rows that a table does not have in order, if there are any.
+    /// If the kind of `key` is below `keys::EVENT` and a table has unordered rows, which a cursor would miss.
     fn seek(&mut self, key: &[u8]) {
         for (table, next) in &mut self.tables {
             let table = read(table);

@@ -1,8 +1,9 @@
-//! Keeps compactions within the free disk space, and compacts on request.
+//! Keeps RocksDB's compactions within the free disk space, and runs manual compactions.
 //!
-//! A compaction writes its output before it removes its input, and a snapshot may keep the input after that. RocksDB
-//! starts one whatever space there is, so its automatic compactions are paused while the largest would not fit.
-//! They are also paused for a requested one, which would otherwise wait for them and then rewrite their output.
+//! A compaction writes its output before deleting its input, and a snapshot may retain the input even longer. RocksDB
+//! starts compactions regardless of free space, so automatic compactions are paused while the largest possible one
+//! would not fit. They are also paused during a manual compaction, which would otherwise wait for them and then rewrite
+//! their output.
 
 use super::RocksEngine;
 use crate::lock::lock;
@@ -13,13 +14,13 @@ use rocksdb::{
 };
 use std::path::Path;
 
-/// Bytes of input at which RocksDB ends a compaction between two levels below level 0. This is its default.
+/// RocksDB's limit on the input size of a compaction from level 1 or deeper, in bytes. This is RocksDB's default value.
 pub(super) const COMPACTION_BYTES_MAX: u64 = 25 * (64 << 20);
-/// Bytes on disk of the keys that one step of a requested compaction covers.
+/// The size on disk of the key range that one step of a manual compaction covers.
 const STEP_BYTES: u64 = 512 << 20;
 
-/// Most bytes of input of one compaction. Each file of level 0 spans all keys, so they are merged with all of the next
-/// level that has files.
+/// Returns an upper bound for the input size of one compaction, in bytes. Every level 0 file spans the whole key space,
+/// so level 0 is compacted together with all of the next non-empty level.
 pub(super) fn largest_compaction(files: &[LiveFile]) -> u64 {
     let levels = files.iter().map(|file| file.level);
     let base = levels.filter(|level| *level > 0).min().unwrap_or(0);
@@ -35,7 +36,7 @@ pub(super) fn largest_compaction(files: &[LiveFile]) -> u64 {
     upper + lower.min(2 * COMPACTION_BYTES_MAX)
 }
 
-/// Returns true if the disk of `directory` can take `bytes` more, or does not tell.
+/// Returns true if the disk that holds `directory` has at least `bytes` free, or if the free space can't be determined.
 pub(super) fn fits(directory: &Path, bytes: u64) -> bool {
     disk_free_bytes(directory).map_or(true, |free| free >= bytes)
 }
@@ -48,13 +49,15 @@ impl RocksEngine {
         }
     }
 
-    /// Pauses or resumes automatic compactions. `new_bytes` are on disk already, and about to become a table file.
+    /// Pauses automatic compactions if the largest would not fit on the disk or a caller has requested a pause, and
+    /// resumes them otherwise. `new_bytes` is the size of a file that is already written and about to be ingested.
     pub(super) fn regulate_compaction(&self, new_bytes: u64) {
         let fits = |input: u64| {
             let bytes = (input + new_bytes).saturating_add(self.margin_bytes);
             fits(&self.directory.path, bytes)
         };
-        // The size of all tables is much cheaper to get, and mostly decides it.
+        // Try the total size of all tables first. That bound is much cheaper to get, and usually shows that there is
+        // enough space.
         let lacks_space = !fits(self.number(properties::TOTAL_SST_FILES_SIZE))
             && !fits(self.largest_compaction());
         let mut paused = lock(&self.paused);
@@ -64,29 +67,32 @@ impl RocksEngine {
         }
         tracing::debug!(pause, "automatic compactions were paused or resumed");
         let setting = ("disable_auto_compactions", &*pause.to_string());
-        // The setting takes effect even if RocksDB cannot write its file of options, which is never read.
+        // The setting takes effect even if RocksDB cannot write its `OPTIONS` file, which Ordo never reads.
         if let Err(error) = self.db.set_options(&[setting]) {
             tracing::warn!(%error, "the state's options were not saved");
         }
     }
 
-    /// See [`Engine::pause_compactions`](crate::store::engine::Engine::pause_compactions).
+    /// Pauses automatic compactions and waits for running ones. See
+    /// [`Engine::pause_compactions`](crate::store::engine::Engine::pause_compactions).
     pub(super) fn pause_and_wait(&self) -> CompactionPause {
         let pause = self.pause.clone();
         self.regulate_compaction(0);
-        // An error stays with RocksDB, and fails the next write.
+        // The error can be ignored, because RocksDB remembers a background error and fails the next write.
         let _ = self.db.wait_for_compact(&WaitForCompactOptions::default());
         pause
     }
 
-    /// See [`Engine::compact_step`](crate::store::engine::Engine::compact_step).
+    /// Compacts up to `STEP_BYTES` at the start of the key range `first..end`. See
+    /// [`Engine::compact_step`](crate::store::engine::Engine::compact_step).
     pub(super) fn compact_from(&self, first: &[u8], end: &[u8]) -> Option<Vec<u8>> {
         let next = self.key_at(self.bytes_before(first) + STEP_BYTES);
         let next = Some(next).filter(|next| first < next.as_slice() && next.as_slice() < end);
         let mut options = CompactOptions::default();
-        // Files in the last level may be uncompressed, or hold deletions that were moved there as they were.
+        // Rewrite the bottommost level too. Files that were moved there without being rewritten may be uncompressed or
+        // contain tombstones.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        // An error stays with RocksDB, and fails the next write.
+        // The compaction returns no result. RocksDB remembers a background error and fails the next write.
         let to = next.as_deref().unwrap_or(end);
         self.db.compact_range_opt(Some(first), Some(to), &options);
         next

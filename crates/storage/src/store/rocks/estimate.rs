@@ -1,8 +1,9 @@
-//! Estimates how much of the table files a compaction would keep.
+//! Estimates how much of the data in the table files would survive a compaction.
 //!
-//! RocksDB counts deletions but not the bytes that they delete, and payloads range from nothing to a mebibyte. So the
-//! keys are divided into ranges of equal size on disk, and in each range the live rows of a short window are read and
-//! written to a table file in memory. This needs no bookkeeping, and so is right after a restart and after a snapshot.
+//! RocksDB counts deletions but not the bytes that they delete, and payloads range from empty to 1 MiB. The key space
+//! is therefore split into ranges of equal size on disk. In each range, the live rows of a short sample window are
+//! rewritten to an in-memory table file, whose size is then extrapolated. This needs no bookkeeping, so the estimate
+//! stays correct after a restart or the installation of a snapshot.
 
 use super::RocksEngine;
 use crate::error::StoreError;
@@ -11,24 +12,26 @@ use crate::store::keys;
 use rocksdb::{DBCompressionType, Env, Range, ReadOptions, SstFileWriter};
 
 const RANGES_MAX: u64 = 32;
-/// Bytes on disk of a range, unless that makes more of them than [`RANGES_MAX`].
+/// The target size on disk of each estimated key range. Ranges are larger if there would be more than [`RANGES_MAX`].
 const RANGE_BYTES: u64 = 4 << 20;
-/// Bytes on disk up to which a store is read in full.
+/// The size on disk up to which a store is read in full instead of being sampled.
 const SMALL_BYTES: u64 = 2 * RANGE_BYTES;
-/// Bytes on disk of a window.
+/// The size on disk of the sample window that is read from each key range.
 const WINDOW_BYTES: u64 = 256 << 10;
-/// Blocks of a window among payloads, if that is more, up to [`RANGE_BYTES`]: a large row is a block of its own.
+/// The number of blocks in a sample window over payloads, where each large row fills a whole block. The window's size
+/// is clamped between `WINDOW_BYTES` and [`RANGE_BYTES`].
 const WINDOW_BLOCKS: u64 = 16;
-/// Uncompressed bytes of live rows for which one key is kept.
+/// The sampling interval for `sampled_keys`: one key is recorded per this many uncompressed bytes of live rows.
 const BYTES_PER_KEY: u64 = 64 << 10;
-/// Uncompressed bytes after which a window ends early.
+/// The maximum uncompressed size of the live rows that are read from one sample window.
 const WINDOW_RAW_BYTES_MAX: u64 = 16 << 20;
-/// Length of the keys that bound ranges: a kind, an interface and a sequence.
+/// The length of the synthetic keys that delimit ranges: a kind byte, an interface id and a sequence.
 const BOUND_BYTES: usize = 25;
-/// A key after all others.
+/// A key that sorts after all stored keys.
 const END: [u8; BOUND_BYTES] = [0xff; BOUND_BYTES];
 
-/// Sizes of one window, in bytes.
+/// The measurements of one sample window, in bytes: the current size on disk, and the compressed and uncompressed size
+/// of the live rows. `keys` is a sample of the live rows' keys.
 struct Window {
     stored: u64,
     live: u64,
@@ -37,7 +40,8 @@ struct Window {
 }
 
 impl RocksEngine {
-    /// See [`Engine::estimate`](crate::store::engine::Engine::estimate).
+    /// Estimates the live data in each key range by sampling. See
+    /// [`Engine::estimate`](crate::store::engine::Engine::estimate).
     pub(super) fn estimate_ranges(
         &self,
         is_replaced: &dyn Fn(&[u8]) -> bool,
@@ -82,8 +86,9 @@ impl RocksEngine {
         Ok(ranges)
     }
 
-    /// Tells live rows that are not compressed yet from deleted ones. A window does not show which files its rows are
-    /// in, so the live rows are taken to be in uncompressed files as far as those can hold them.
+    /// Sets each range's `compressible_bytes`, the share of the reclaimable space that is due to uncompressed live rows
+    /// rather than deleted rows. A sample does not show which files the rows are in, so live rows are assumed to be in
+    /// uncompressed files, up to the total size of those files.
     fn attribute_compression(&self, ranges: &mut [RangeEstimate]) {
         let files = self.db.live_files().unwrap_or_default();
         let last_level = files.iter().map(|file| file.level).max().unwrap_or(0);
@@ -98,13 +103,14 @@ impl RocksEngine {
         }
     }
 
-    /// Bytes of the table files that belong to keys before `key`, to a block.
+    /// Returns the bytes in the table files that belong to keys less than `key`, accurate to one block.
     pub(super) fn bytes_before(&self, key: &[u8]) -> u64 {
         let sizes = self.db.get_approximate_sizes(&[Range::new(&[], key)]);
         sizes.first().copied().unwrap_or(0)
     }
 
-    /// The highest bound with at most `offset` bytes before it.
+    /// Returns the highest key of length `BOUND_BYTES` that has at most `offset` bytes of table data before it, found
+    /// by a bitwise binary search.
     pub(super) fn key_at(&self, offset: u64) -> Vec<u8> {
         let mut key = vec![0; BOUND_BYTES];
         for bit in 0..8 * BOUND_BYTES {
@@ -117,12 +123,12 @@ impl RocksEngine {
         key
     }
 
-    /// The bounds of a window in the middle of a range that has `bytes` from `offset` on; `None` if that would be most of
-    /// the range.
+    /// Returns the start and end key of a sample window in the middle of the range that covers `bytes` of table data
+    /// from `offset` on. Returns `None` if the window would cover most of the range.
     fn window_of(&self, offset: u64, bytes: u64) -> Option<(Vec<u8>, Vec<u8>)> {
         let middle = offset + bytes / 2;
         let from = self.key_at(middle);
-        // The window has at least the block that begins there, however large it is.
+        // The window includes at least the whole block at `from`, however large that block is.
         let block_end = self.bytes_before(&bound_after(&from));
         let block = block_end.saturating_sub(self.bytes_before(&from));
         let length = match from[0] {
@@ -186,7 +192,7 @@ impl RocksEngine {
     }
 }
 
-/// The lowest bound above `bound`.
+/// Returns the next higher key of the same length as `bound`, or `END` if there is none.
 fn bound_after(bound: &[u8]) -> Vec<u8> {
     let Some(last) = bound.iter().rposition(|byte| *byte < 0xff) else {
         return END.to_vec();

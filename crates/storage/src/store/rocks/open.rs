@@ -1,16 +1,18 @@
-//! Counts the open stores, and keeps the process from exiting while a thread still closes one.
+//! Counts the open RocksDB databases, and delays process exit until other threads have closed them all.
 
 use crate::lock::lock;
 use std::sync::{Condvar, Mutex, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// Time that threads that read or send the state have to notice that nobody waits for them.
+/// The timeout at process exit for closing all stores. Threads that are scanning or sending the state need time to
+/// notice that they were canceled.
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Number of RocksDB directories that this process has open, and the signal for those who wait until there are none.
+/// The number of RocksDB handles that this process has open, and the condition variable that is notified when the
+/// number drops.
 static OPEN: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
 
-/// Counts in [`OPEN`] as long as it exists.
+/// A guard that counts as one open RocksDB handle in [`OPEN`] until dropped.
 pub(super) struct Open;
 
 impl Open {
@@ -27,7 +29,7 @@ impl Drop for Open {
     }
 }
 
-/// Waits until this process has no store open any more, for at most `within`. Returns false if it still has one then.
+/// Waits up to `within` for this process to close all stores. Returns false on timeout.
 #[must_use]
 pub fn wait_until_closed(within: Duration) -> bool {
     let open = lock(&OPEN.0);
@@ -36,11 +38,12 @@ pub fn wait_until_closed(within: Duration) -> bool {
     *open == 0
 }
 
-/// The process's last wait for its stores. Returns false if one is still open after ten seconds.
+/// Waits for all stores to be closed before the process exits. Returns false if a store is still open after ten
+/// seconds.
 ///
-/// RocksDB's shared data is destroyed when the process exits, and a thread that is still closing a store would then
-/// crash it with `SIGABRT`. Every process that has opened a store therefore calls this as it exits. A program that
-/// reports the result calls it before `main` returns; only the first call waits.
+/// RocksDB's static data is destroyed at process exit, so a thread that is still closing a store would crash the
+/// process with `SIGABRT`. Every process that has opened a store therefore calls this function from an exit handler. A
+/// program that wants to report the result calls the function before `main` returns. Only the first call waits.
 #[must_use]
 pub fn wait_before_exit() -> bool {
     static CLOSED: OnceLock<bool> = OnceLock::new();
@@ -48,12 +51,13 @@ pub fn wait_before_exit() -> bool {
 }
 
 /// Registers [`wait_before_exit`] as an exit handler. Call this after a store was opened: the first store creates
-/// RocksDB's shared data, and exit handlers run in the reverse order of their registration.
+/// RocksDB's static data, and exit handlers run in reverse order of registration, so the wait then precedes the
+/// destruction of that data.
 #[allow(unsafe_code, reason = "the standard library has no exit handlers")]
 pub(super) fn delay_exit() {
     static REGISTERED: Once = Once::new();
     extern "C" fn wait() {
-        // Logging needs thread-local data, which is already destroyed.
+        // A timeout can't be logged here, because logging needs thread-local data that is already destroyed.
         let _ = wait_before_exit();
     }
     // SAFETY: the handler uses only statics that have no destructor, and does not call `exit`.

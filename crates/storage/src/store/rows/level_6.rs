@@ -1,4 +1,4 @@
-//! The fields that stand before a row of version [`WITH_LEVEL_6`].
+//! Encodes and decodes the fields of feature level 6, which precede an older row under the version [`WITH_LEVEL_6`].
 
 use super::{WITH_LEVEL_6, decode_plain, details_mut, details_of, prepend_fields};
 use ordo_core::{ConfigHistory, InterfaceConfig, Key, Row};
@@ -6,7 +6,8 @@ use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto}
 use ordo_wire::v1;
 use prost::Message as _;
 
-/// Puts them before an encoded row, if it has any.
+/// Inserts the version byte and the level 6 fields of `row` before the encoded row in `out`. Does nothing if those
+/// fields all have their defaults.
 pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
     if let Row::Config(row) = row
         && row.history != ConfigHistory::default()
@@ -24,7 +25,8 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads what follows the version.
+/// Decodes the bytes after the version byte: the level 6 fields, followed by a row of an earlier version. Returns
+/// `None` if the bytes are invalid.
 pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     if matches!(key, Key::Config(_)) {
         let ((history, lists, stages), rest) =

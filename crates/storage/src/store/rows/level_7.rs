@@ -1,11 +1,12 @@
-//! The fields that stand before a row of version [`WITH_LEVEL_7`].
+//! Encodes and decodes the fields of feature level 7, which precede an older row under the version [`WITH_LEVEL_7`].
 
 use super::{
     WITH_LEVEL_7, decode_below_level_7, decode_destination, details_mut, details_of, prepend_fields,
 };
 use ordo_core::{Destination, Key, Row};
 
-/// Puts them before an encoded row, if it has any.
+/// Inserts the version byte and the level 7 fields of `row` before the encoded row in `out`. Does nothing if those
+/// fields all have their defaults.
 pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
     if let Row::Destination(destination) = row
         && has_any(destination)
@@ -28,7 +29,8 @@ fn has_any(destination: &Destination) -> bool {
         || destination.extension.repair_hold.is_some()
 }
 
-/// Reads what follows the version.
+/// Decodes the bytes after the version byte: the level 7 fields, followed by a row of an earlier version. Returns
+/// `None` if the bytes are invalid.
 pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     if matches!(key, Key::Destination(..)) {
         let ((last, gap, repair_hold), rest) = postcard::take_from_bytes(bytes).ok()?;

@@ -1,9 +1,10 @@
-//! The fields that stand before a row of version [`WITH_LEVEL_8`].
+//! Encodes and decodes the fields of feature level 8, which precede an older row under the version [`WITH_LEVEL_8`].
 
 use super::{WITH_LEVEL_8, decode_below_level_8, prepend_fields};
 use ordo_core::{AwaitedExtension, DependencyId, Destination, Key, Row, Sequence, Standing};
 
-/// Puts them before an encoded row, if it has any.
+/// Inserts the version byte and the level 8 fields of `row` before the encoded row in `out`. Does nothing if those
+/// fields all have their defaults.
 pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
     if !has_any(row) {
         return;
@@ -46,7 +47,8 @@ fn has_any(row: &Row) -> bool {
     }
 }
 
-/// Reads what follows the version.
+/// Decodes the bytes after the version byte: the level 8 fields, followed by a row of an earlier version. Returns
+/// `None` if the bytes are invalid.
 pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     let mut dependency = DependencyId::default();
     let mut standing = Standing::default();
