@@ -1,4 +1,4 @@
-//! What a gateway runs with, and the TOML file it may come from.
+//! The configuration of a gateway, and the format of its TOML file.
 //!
 //! ```toml
 //! cluster = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"]
@@ -49,7 +49,7 @@
 //!
 //! Each `_ms` and `_bytes` key also takes a string with a unit: `ack_ms = "1m30s"`, `payload_bytes = "2MiB"`.
 //!
-//! One address may take messages for many interfaces; then each message says for which it is:
+//! One address may accept messages for many interfaces. A template then derives the interface's name from each message:
 //!
 //! ```toml
 //! [[listen]]
@@ -62,46 +62,49 @@
 //! "in/WARD 3.LAB" = "in/ward-3"
 //! ```
 //!
-//! Fields whose bytes can't stand in a name (`A-Z a-z 0-9 . _ / -`) make none, unless the table has what they make, and
-//! nor do fields that are empty or hold a character of the text between two of them: those messages are rejected, and the
-//! reply names the field. Nothing is rewritten, so two senders never fall together. How many connections such an address
-//! takes is `inbound.connections`.
+//! A message is rejected, with a reply that names the field, if a field has bytes that are not allowed in a name
+//! (`A-Z a-z 0-9 . _ / -`) and `[listen.names]` has no entry for the expanded template. So is a message in which a
+//! field is empty, or contains a character of the text between two fields. Values are never rewritten, so the names of
+//! two senders cannot collide. `inbound.connections` limits the connections to such an address.
 //!
-//! An interface that begins to exist is taken up by a `[[send]]` for `"in/*"` with its first message.
+//! A `[[send]]` for `"in/*"` starts to deliver a newly created interface when that interface gets its first message.
 //!
-//! Beside these: `http = "127.0.0.1:9120"`, where `/healthz`, `/readyz` and `/metrics` are (by default nowhere);
-//! `allow_plaintext = true`, without which every MLLP address must be on loopback or require TLS, and `shutdown_ms`
-//! (35,000), how long messages in flight may take to finish when the gateway stops; `state`, a directory of this gateway's
-//! own in which its list of refused messages survives a restart; without one the list ends with the process;
-//! `min_incarnation` (1), below which no node is used.
+//! # Other top-level keys
+//! - `http = "127.0.0.1:9120"`: the address of `/healthz`, `/readyz` and `/metrics`. By default they are not served.
+//! - `allow_plaintext = true`: without this key, every MLLP address must be on loopback or require TLS.
+//! - `shutdown_ms` (35,000): the time that messages in flight may take to finish when the gateway stops.
+//! - `state`: a directory, used only by this gateway, in which the list of refused messages survives a restart. By
+//!   default the list is kept only in memory.
+//! - `min_incarnation` (1): nodes with a lower incarnation are not used.
 //!
 //! # Webhooks
-//! A `[[send]]` with `url` instead of `address` posts its messages to an HTTP endpoint, and a `[[stage]]` has one work
-//! on a stage. [`WebhookConfig`] has the settings of both.
+//! A `[[send]]` with `url` instead of `address` posts its messages to an HTTP endpoint, and a `[[stage]]` uses an HTTP
+//! endpoint as the worker of a stage. [`WebhookConfig`] has the settings of both.
 //!
 //! # TLS and credentials
 //! - `[credentials]`, for the cluster: `ca`, `certificate`, `key`, `server_name`, `token_file`.
 //! - `[http_tls]`: `mode`, `certificate`, `key`, `ca`, `client_certificate`.
-//! - `[listen.tls]`: the same, `fingerprints` as an alternative to `ca`, and `denied_serials`.
+//! - `[listen.tls]`: the keys of `[http_tls]`, `fingerprints` as an alternative to `ca`, and `denied_serials`.
 //! - `[send.tls]`: `ca` or `fingerprints`, `certificate`, `key`, `server_name`, `denied_serials`.
 //!
-//! # What a `[[listen]]` may say of its messages
-//! - `charset`: their character set where MSH-18 does not say, by a name of HL7's table 0211 (`"ISO IR87"`, `"BIG-5"`) or
-//!   one that is usual on the web (`"Shift_JIS"`). Default: none; every byte below 0x80 is ASCII.
-//! - `batch`: whether a frame that holds several messages, or a batch (BHS, FHS), is refused or split into messages, each
-//!   with a sequence of its own and in order.
-//! - `identity`: by what a message is known when it is sent again: `"control_id"` (MSH-3, MSH-4 and MSH-10),
-//!   `"control_id_and_time"` (MSH-7, too), `"content"` (all of it, but for what is ignored) or `"none"` (each is a new one).
-//!   A message without MSH-10 is refused in any case: it could not be answered.
-//! - `ignored`: fields in which a repetition may differ from the first without being a conflict.
-//! - `sequence_numbers`: whether HL7's sequence number protocol is spoken. Only where the sender speaks it, too: a message
-//!   whose MSH-13 is 0 or -1 is not stored then, and one whose number is not the next is not taken.
-//! - `key`: the field from which a message gets its key, or a component of it: `"PID-3"`, `"PID-3.1"`, `"ORC-2"`. On an
-//!   interface with `--hold-key` a message that failed holds back the later ones of its key, and no others. The field is
-//!   taken as it stands, of several repetitions the first, in the first segment of that name. A message without a value
-//!   there has no key; one whose value is longer than 255 bytes is refused, since it could overtake others of its patient.
-//! - `headers`: fields, or components of them, whose values a message gets as headers of the same names:
-//!   `["MSH-10", "ORC-2"]`. On an interface with `--index-header MSH-10` it is found by them. Values of more than 255 bytes
+//! # Message settings of a `[[listen]]`
+//! - `charset`: the character set of messages whose MSH-18 names none, as a name from HL7's table 0211 (`"ISO IR87"`,
+//!   `"BIG-5"`) or a common web label (`"Shift_JIS"`). Default: none; every byte below 0x80 is ASCII.
+//! - `batch`: whether a frame that holds several messages, or a batch (BHS, FHS), is refused or split into messages,
+//!   each with a sequence of its own and in order.
+//! - `identity`: how a message is recognized when it is sent again: `"control_id"` (MSH-3, MSH-4 and MSH-10),
+//!   `"control_id_and_time"` (MSH-7, too), `"content"` (the whole message except the ignored fields) or `"none"` (every
+//!   message is new). A message without MSH-10 is always refused, because no reply could refer to it.
+//! - `ignored`: fields in which a repetition may differ from the first message without being a conflict.
+//! - `sequence_numbers`: whether HL7's sequence number protocol is used. Enable this only if the sender uses the
+//!   protocol too: a message whose MSH-13 is 0 or -1 is then not stored, and a message with an unexpected number is
+//!   refused.
+//! - `key`: the field or component that holds a message's key: `"PID-3"`, `"PID-3.1"`, `"ORC-2"`. On an interface with
+//!   `--hold-key` a message that failed holds back the later ones of its key, and no others. The key is the raw value
+//!   of the field's first repetition, in the first segment of that name. A message without a value there has no key;
+//!   one whose value is longer than 255 bytes is refused, since it could overtake others of its patient.
+//! - `headers`: fields or components whose values become message headers of the same names: `["MSH-10", "ORC-2"]`. On
+//!   an interface with `--index-header MSH-10`, messages can be looked up by that header. Values of more than 255 bytes
 //!   are left out.
 
 mod check;
@@ -134,50 +137,52 @@ use crate::tls::Tls;
 /// Configuration of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayConfig {
-    /// Addresses of any of the cluster's nodes. [`Gateway::start`](crate::gateway::Gateway::start) is handed its
-    /// cluster and does not look here.
+    /// Addresses of any of the cluster's nodes, for the caller that creates the client.
+    /// [`Gateway::start`](crate::gateway::Gateway::start) takes that client as an argument and ignores this field.
     pub cluster: Vec<String>,
-    /// No node with a lower incarnation is used. Like `cluster`, it is for whoever creates the client.
+    /// The lowest incarnation that a node may have to be used. Like `cluster`, this is applied by the caller that
+    /// creates the client.
     pub min_incarnation: u32,
-    /// Credentials for the cluster. [`Gateway::start`](crate::gateway::Gateway::start) only reports on their files.
+    /// Credentials for the cluster. [`Gateway::start`](crate::gateway::Gateway::start) does not connect with them, and
+    /// only reports the status of their files.
     pub credentials: Option<CredentialsConfig>,
-    /// Confirms that MLLP in plaintext on addresses other than loopback is intended.
+    /// Whether MLLP in plaintext is allowed on addresses other than loopback.
     pub allow_plaintext: bool,
-    /// Address of `/healthz`, `/readyz` and `/metrics`; port 0 takes a free one.
+    /// Address that serves `/healthz`, `/readyz` and `/metrics`; port 0 picks a free port.
     pub http: Option<SocketAddr>,
-    /// TLS on that address.
+    /// TLS settings of the `http` address.
     pub http_tls: Settings,
     /// Addresses that receive messages.
     pub listen: Vec<ListenConfig>,
     /// Receivers that messages are delivered to.
     pub send: Vec<SendConfig>,
-    /// Stages that HTTP endpoints work on.
+    /// Stages whose workers are HTTP endpoints.
     pub stage: Vec<StageConfig>,
-    /// Limits for senders.
+    /// Limits and timeouts for incoming MLLP connections.
     pub inbound: InboundConfig,
-    /// Limits and pauses for receivers.
+    /// Timeouts and backoff for the delivery to receivers.
     pub outbound: OutboundConfig,
     /// Time that messages in flight may take to finish when the gateway stops.
     pub shutdown: Duration,
-    /// Directory for what survives a restart: the list of refused messages. `None` keeps nothing.
+    /// Directory in which the list of refused messages survives a restart; `None` keeps the list only in memory.
     pub state: Option<PathBuf>,
 }
 
 /// One listening address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenConfig {
-    /// Address to listen on; port 0 takes a free one.
+    /// Address to listen on; port 0 picks a free port.
     pub address: SocketAddr,
-    /// Interface for everything received there, or a template that finds each message's interface from its header:
-    /// `{MSH-4}.{MSH-6}`.
+    /// The interface for all messages received on this address, or a template that derives each message's interface
+    /// from its header, such as `{MSH-4}.{MSH-6}`.
     pub interface: String,
-    /// Settings for reading its messages.
+    /// Settings for reading and answering the received messages.
     pub messages: MessageConfig,
-    /// For a template: interfaces by the text that the fields make, where the two differ.
+    /// If `interface` is a template: maps an expanded template to the name of the interface, where the two differ.
     pub names: BTreeMap<String, String>,
-    /// For a template: treatment of messages for an interface that does not exist.
+    /// If `interface` is a template: what to do with a message for an interface that does not exist.
     pub unknown: Unknown,
-    /// TLS on this address.
+    /// TLS settings of this listening address.
     pub tls: Settings,
     /// The stage that replies wait for; `None` to reply as soon as a message is stored.
     pub reply_after: Option<ReplyAfter>,
@@ -188,7 +193,7 @@ pub struct ListenConfig {
 pub struct ReplyAfter {
     /// The stage's name.
     pub stage: String,
-    /// The longest wait of a frame, from the time at which its messages are stored.
+    /// The maximum time that a frame's reply waits for the stage, counted from when the frame's messages are stored.
     pub limit: Duration,
 }
 
@@ -220,21 +225,21 @@ impl ListenConfig {
 /// Settings for reading the messages of a listening address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageConfig {
-    /// Character set of messages whose MSH-18 names none.
+    /// Character set to assume for messages whose MSH-18 names none.
     pub charset: Option<Charset>,
-    /// Treatment of several messages in one frame.
+    /// Whether a frame with several messages is refused or split.
     pub batch: Batch,
-    /// Parts of a message that identify a repetition.
+    /// The parts of a message by which a duplicate is recognized.
     pub identity: Identity,
-    /// Fields that may differ in a repetition.
+    /// Fields that may differ between a message and its duplicate without causing a conflict.
     pub ignored: Vec<FieldName>,
-    /// Whether HL7's sequence number protocol is spoken: MSH-13 and MSA-4.
+    /// Whether HL7's sequence number protocol (MSH-13 and MSA-4) is used.
     pub sequence_numbers: bool,
-    /// Field that holds a message's key, if messages get one.
+    /// The HL7 field that holds a message's key; `None` if messages get no key.
     pub key: Option<KeyField>,
-    /// Fields whose values a message gets as headers.
+    /// HL7 fields whose values are copied into the message's Ordo headers.
     pub headers: Vec<KeyField>,
-    /// Codes in which refusals are written.
+    /// The convention for the reply codes (AE, AR, CE, CR) of refusals.
     pub reply_codes: ReplyCodes,
     /// The messages that get a reply.
     pub replies: ListenerReplies,
@@ -244,39 +249,39 @@ pub struct MessageConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ListenerReplies {
-    /// Those whose MSH-15, MSH-16 and message type ask for it.
+    /// Only messages whose MSH-15, MSH-16 and message type ask for a reply.
     #[default]
     AsRequested,
-    /// All. A message that asks for no reply gets AA, AE or AR.
+    /// Every message. A message that asks for no reply gets AA, AE or AR.
     Always,
 }
 
-/// Parts of a message that identify it when it is sent again.
+/// The parts of a message by which a listener recognizes a duplicate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Identity {
-    /// MSH-3, MSH-4 and MSH-10.
+    /// Messages with the same sender (MSH-3 and MSH-4) and control id (MSH-10) are duplicates.
     #[default]
     ControlId,
-    /// MSH-3, MSH-4, MSH-10 and MSH-7.
+    /// Messages with the same sender (MSH-3 and MSH-4), control id (MSH-10) and time (MSH-7) are duplicates.
     ControlIdAndTime,
-    /// The whole message except ignored fields.
+    /// Messages with the same content, apart from ignored fields, are duplicates.
     Content,
-    /// Nothing: every message is new.
+    /// No deduplication: every message is new.
     None,
 }
 
 /// Name of a field, such as `MSH-7`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldName {
-    /// Three capital letters or digits.
+    /// The segment's name: three capital letters or digits.
     pub segment: String,
     /// Number of the field, from 1.
     pub number: u16,
 }
 
 impl FieldName {
-    /// Parses a name; `None` if it is not one.
+    /// Parses a field name such as `MSH-7`; `None` if the text is malformed.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (segment, number) = text.split_once('-')?;
@@ -299,14 +304,15 @@ impl fmt::Display for FieldName {
 /// one of its headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyField {
-    /// The field.
+    /// The segment and field number.
     pub field: FieldName,
     /// Number of the component, from 1; `None` for the whole field.
     pub component: Option<u16>,
 }
 
 impl KeyField {
-    /// Parses a name; `None` if it is not one, or if it is MSH-1 or MSH-2, which define how all other fields are read.
+    /// Parses a name such as `PID-3.1`. Returns `None` if the text is malformed, and for MSH-1 and MSH-2, which define
+    /// how all other fields are read.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (field, component) = match text.split_once('.') {
@@ -331,15 +337,16 @@ impl fmt::Display for KeyField {
     }
 }
 
-/// Treatment of messages for an interface that does not exist.
+/// What a listener does with a message for an interface that does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Unknown {
-    /// Rejects them.
+    /// Rejects the message.
     #[default]
     Refuse,
     /// Creates the interface.
     Create {
-        /// Interface whose configuration is copied, except that the new one is not paused.
+        /// The existing interface whose configuration is copied. The new interface is never paused, even if the
+        /// template is.
         template: String,
         /// Number of interfaces with this listener's prefix at which the gateway stops creating more. Two gateways that
         /// create at the same moment may exceed it by one or two.
@@ -347,45 +354,51 @@ pub enum Unknown {
     },
 }
 
-/// One receiver.
+/// One `[[send]]` table: a receiver, and the messages that are delivered to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendConfig {
-    /// Interface whose messages it gets, or a prefix followed by `*` for several interfaces.
+    /// The interface whose messages are delivered, or a prefix followed by `*` for several interfaces.
     pub interface: String,
-    /// Name of its destination on that interface.
+    /// The name of the receiver's destination on each interface.
     pub destination: String,
-    /// Address it listens on, as `host:port`.
+    /// The receiver's address, as `host:port`.
     pub address: String,
-    /// Character set of messages whose MSH-18 names none.
+    /// Character set to assume for messages whose MSH-18 names none.
     pub charset: Option<Charset>,
     /// Rule for matching a reply to a message.
     pub matching: Match,
-    /// Reply that settles a message; `None` for the one that its MSH-15 and MSH-16 ask for.
+    /// The kind of reply that completes a delivery; `None` for the kind that each message's MSH-15 and MSH-16 ask for.
     pub awaits: Option<Await>,
-    /// Which messages it answers; `None` to go by what it has done.
+    /// Which messages the receiver replies to; `None` to learn this from its behavior.
     pub replies: Option<Replies>,
-    /// Whether an application reply follows its commits; `None` to go by what it has done.
+    /// Whether the receiver follows each commit (CA) with an application reply; `None` to learn this from its behavior.
     pub application_replies: Option<bool>,
-    /// Whether it files messages in the order of its commits, whichever connection brought them; `None` to guess.
+    /// Whether the receiver processes messages in commit order, even across connections; `None` to guess from the
+    /// receiver's behavior.
     pub files_in_commit_order: Option<bool>,
-    /// The types of the acknowledgments and responses that it answers; `None` to go by MSH-15 and by what it has done.
+    /// The types of forwarded acknowledgments and responses, such as `ACK` or `ORL`, that the receiver replies to;
+    /// `None` to infer this from MSH-15 and from the receiver's behavior.
     pub answers: Option<Vec<String>>,
-    /// Meaning of AE and CE; `None` for unavailable while error code 206 or 207 may be an outage, and retry otherwise.
+    /// How the replies AE and CE are treated. With `None`, they count as unavailable while an error code 206 or 207 may
+    /// indicate an outage, and as retry otherwise.
     pub on_ae: Option<OnReply>,
-    /// Meaning of AR and CR; `None` for unavailable if the error code is 206 or 207, and reject otherwise.
+    /// How the replies AR and CR are treated. With `None`, they count as unavailable if the error code is 206 or 207,
+    /// and as reject otherwise.
     pub on_ar: Option<OnReply>,
-    /// Lifetime of a connection.
+    /// Whether a connection stays open between messages.
     pub connection: ConnectionUse,
-    /// Connections used for the messages of several interfaces.
+    /// How the interfaces of a prefix share connections to the receiver.
     pub connections: Connections,
-    /// TLS on its connections; `None` for plaintext.
+    /// TLS settings for the connections to the receiver; `None` for plaintext.
     pub tls: Option<SendTls>,
-    /// Set if it is an HTTP endpoint. Then `address` is that of the URL, and the settings for MLLP do not apply.
+    /// Set if the receiver is an HTTP endpoint. `address` is then the URL's host and port, and the settings for MLLP do
+    /// not apply.
     pub webhook: Option<WebhookConfig>,
 }
 
 impl SendConfig {
-    /// The keys that are not set, so that the gateway has to learn or guess their values.
+    /// Returns the keys about the receiver's reply behavior that apply but are not set, so that the gateway has to
+    /// learn or guess their values.
     #[must_use]
     pub fn guessed(&self) -> Vec<&'static str> {
         let may_commit = self.application_replies != Some(false);
@@ -404,7 +417,7 @@ impl SendConfig {
         .collect()
     }
 
-    /// Prefix of the interfaces' names, if it receives from several.
+    /// Returns the prefix if `interface` ends in `*`, and `None` for a single interface.
     #[must_use]
     pub fn prefix(&self) -> Option<&str> {
         self.interface.strip_suffix('*')
@@ -415,27 +428,27 @@ impl SendConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Match {
-    /// MSA-2 is MSH-10, byte for byte.
+    /// The reply's MSA-2 must equal the message's MSH-10, byte for byte.
     #[default]
     Strict,
-    /// MSA-2 is MSH-10, or MSH-10 cut to 20 characters or to its first component, or with other blanks around it, or
-    /// empty if only one message can be meant. MSA-1 may be in lower case.
+    /// The reply's MSA-2 may also be MSH-10 truncated to 20 characters or to its first component, or padded
+    /// differently, or empty if only one message can be meant. MSA-1 may be in lower case.
     Lenient,
-    /// Only MSA-1 counts, and only if one message alone can be meant.
+    /// MSA-2 need not match. A reply that names no message is accepted if only one message can be meant.
     Any,
 }
 
-/// Reply that settles a message.
+/// The kind of HL7 reply that completes the delivery of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Await {
-    /// CA: the receiver has it. A later reply of its application is recorded and changes nothing.
+    /// A commit (CA): the receiver has stored the message. A later application reply is only recorded.
     Commit,
-    /// AA, AE or AR: the application has it. After a CA the message is not sent again.
+    /// An application reply (AA, AE or AR). After a CA the gateway keeps waiting, but does not send the message again.
     Application,
 }
 
-/// Answer to the cluster for a receiver's negative reply.
+/// The answer that the gateway gives the cluster after a receiver's negative reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnReply {
@@ -445,43 +458,45 @@ pub enum OnReply {
     Reject,
     /// The receiver is down: the message is sent again after a pause, and no attempt is counted.
     Unavailable,
-    /// Only for AE: the message is delivered if all errors are warnings. Other replies count as without a setting.
+    /// Only for AE: the message counts as delivered if all errors in the reply are warnings. Other replies get the
+    /// default treatment.
     AcceptWarnings,
 }
 
-/// The messages that a receiver answers.
+/// The messages that a receiver replies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Replies {
-    /// All, whatever they ask for.
+    /// Every message, whatever its MSH-15 and MSH-16 ask for.
     Always,
-    /// Those whose MSH-15 and MSH-16 ask for it.
+    /// Only messages whose MSH-15 and MSH-16 ask for a reply.
     AsRequested,
-    /// None.
+    /// The receiver never replies.
     Never,
 }
 
-/// Lifetime of a connection.
+/// Whether a connection to a receiver is reused for further messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConnectionUse {
     /// Kept open for the next message.
     #[default]
     Keep,
-    /// Closed once its message is settled.
+    /// Closed after one message, once the wait for its reply is over.
     PerMessage,
 }
 
-/// Connections used for the messages of several interfaces with one receiver.
+/// How the interfaces of one `[[send]]` share connections to the receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Connections {
     /// Each interface has a connection of its own.
     #[default]
     Each,
-    /// All share one.
+    /// All interfaces share one connection.
     Shared,
-    /// All share this many. Each connection and each interface has one message in flight.
+    /// All interfaces share a pool of this many connections. Each connection and each interface has one message in
+    /// flight.
     #[serde(untagged)]
     Pool(usize),
 }
@@ -496,52 +511,55 @@ impl Connections {
     }
 }
 
-/// Limits for senders.
+/// Limits and timeouts for incoming MLLP connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InboundConfig {
-    /// Most connections at once on one address; any further one is closed immediately.
+    /// Maximum number of concurrent connections to one listening address. At the limit, an idle connection is closed to
+    /// make room for a new one.
     pub connections: usize,
-    /// Largest message, in bytes.
+    /// Maximum size of a message, in bytes.
     pub payload_bytes: usize,
-    /// Time that a connection may be idle.
+    /// Idle timeout of a connection.
     pub idle: Duration,
-    /// Time that a frame may take from its first byte to its last.
+    /// Timeout for receiving a frame, from the first byte to the last.
     pub frame: Duration,
-    /// Silence that ends a frame whose FS no CR follows.
+    /// Time without further bytes after which a frame that ends in FS, without the usual CR, counts as complete.
     pub frame_end: Duration,
     /// The interface in which refused frames are stored.
     pub refused_interface: Option<String>,
-    /// Most bytes that are stored there in an hour.
+    /// Maximum number of bytes that are stored in `refused_interface` per hour.
     pub refused_bytes_per_hour: usize,
 }
 
-/// Limits and pauses for receivers.
+/// Timeouts and backoff for the delivery to receivers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutboundConfig {
-    /// Time that connecting may take.
+    /// Timeout for connecting to a receiver.
     pub connect: Duration,
-    /// Time that a message may take to be written and acknowledged.
+    /// Time after which a write without progress fails, and after which a missing reply counts as late.
     pub ack: Duration,
-    /// Time to wait, on the same connection, for a receiver that sends nothing, before the message is sent again.
+    /// Time to wait on the same connection for a receiver that sends nothing at all, before the message is sent again.
+    /// An owed application reply is overdue after the same time.
     pub ack_max: Duration,
-    /// Time to listen for a reply from a receiver that may stay silent when all is well (MSH-15 `NE` or `ER`).
+    /// Time to wait for a reply from a receiver that may stay silent on success (MSH-15 `NE` or `ER`).
     pub silence: Duration,
-    /// Time without a late reply for which an interface keeps its connection after a commit or silence.
+    /// Time for which an interface stays on the same connection after a message was only committed or got no reply, so
+    /// that the next message cannot overtake. Each late reply on the connection restarts this time.
     pub affinity: Duration,
     /// Pause after the first failed try; it doubles with each further one.
     pub pause_min: Duration,
-    /// The longest pause.
+    /// The upper limit of the pause between failed tries.
     pub pause_max: Duration,
     /// Number of times a message is sent again without an answer before an error is logged.
     pub repeats_max: u32,
-    /// Has the destination held then, until an operator decides.
+    /// Whether reaching `repeats_max` also holds the destination until an operator decides.
     pub hold_after_repeats: bool,
-    /// Silence that ends a reply whose FS no CR follows.
+    /// Time without further bytes after which a reply that ends in FS, without the usual CR, counts as complete.
     pub frame_end: Duration,
 }
 
 impl Default for SendConfig {
-    /// Sets the destination "default", and leaves interface and address empty.
+    /// Sets the destination to "default", and leaves the interface and the address empty.
     fn default() -> Self {
         Self {
             interface: String::new(),
@@ -599,7 +617,8 @@ impl Default for InboundConfig {
 }
 
 impl OutboundConfig {
-    /// The default of `shutdown_ms`: the time for a reply, and for storing it.
+    /// Returns the default of `shutdown_ms`: the time for a receiver's reply plus 5 s for storing it, at most 10
+    /// minutes.
     fn shutdown(&self) -> Duration {
         (self.ack + Duration::from_secs(5)).min(Duration::from_secs(600))
     }
@@ -623,18 +642,18 @@ impl Default for OutboundConfig {
 }
 
 impl GatewayConfig {
-    /// Reads a configuration file, and checks what `change` makes of it.
+    /// Reads a configuration file, applies `change`, and validates the result.
     ///
     /// # Errors
-    /// The file can't be read or contains invalid values: all of them are reported, each with what is allowed.
+    /// The file can't be read or contains invalid values. Every invalid value is reported, with the allowed values.
     pub fn load(path: &Path, change: impl FnOnce(&mut Self)) -> Result<Self, ConfigErrors> {
         Self::read(Layer::file(path)?.without_place(), change)
     }
 
-    /// Parses and checks the text of a configuration file.
+    /// Parses and validates the text of a configuration file.
     ///
     /// # Errors
-    /// It contains invalid values: all of them are reported, each with what is allowed.
+    /// The text contains invalid values. Every invalid value is reported, with the allowed values.
     pub fn parse(text: &str) -> Result<Self, ConfigErrors> {
         Self::read(Layer::text(text)?, |_| {})
     }
@@ -654,18 +673,18 @@ impl GatewayConfig {
         }
     }
 
-    /// Reads and checks the certificates, keys and CAs that it names.
+    /// Reads and checks the certificates, keys and CAs that the configuration names.
     ///
     /// # Errors
-    /// A file cannot be used: one is reported for each table, under its key.
+    /// A file cannot be used. At most one file is reported for each TOML table, under the key that names the file.
     pub fn check_files(&self) -> Result<(), ConfigErrors> {
         Tls::load(self, &Metrics::new()).map(drop)
     }
 
-    /// Checks a configuration that was built in code.
+    /// Validates a configuration that was built in code.
     ///
     /// # Errors
-    /// It contains invalid values: all of them are reported, each with what is allowed.
+    /// The configuration contains invalid values. Every invalid value is reported, with the allowed values.
     pub fn check(&self) -> Result<(), ConfigErrors> {
         let problems = self.problems();
         if problems.is_empty() {

@@ -1,32 +1,33 @@
-//! The minimal lower layer protocol: `<VT> message <FS><CR>`, as a bounded codec that takes what real peers send.
+//! A codec with bounded memory for the minimal lower layer protocol (MLLP), `<VT> message <FS><CR>`, which tolerates
+//! the deviations of real peers.
 //!
-//! Our own, because the MLLP codecs on the registry merge two frames of one packet, never end a frame, or hold
-//! whatever a sender cares to send.
+//! The MLLP codecs on crates.io are not used, because they merge two frames that arrive in one packet, never end a
+//! frame, or buffer without a limit.
 //!
 //! # Tolerated input
-//! - A frame ended by `FS CR`, `FS LF` or `FS CR LF`; also by an FS alone, where the next VT, a line end, the end of the
-//!   connection or [silence](MllpCodec::after_silence) follows it, with nothing but blanks and NUL in between.
+//! - A frame ended by `FS CR`, `FS LF` or `FS CR LF`; also by an FS alone, where the next VT, a line end, the end of
+//!   the connection or [silence](MllpCodec::after_silence) follows it, with nothing but blanks and NUL in between.
 //! - Line ends, blanks, NUL and a UTF-8 byte order mark between frames, up to [`PADDING_BYTES_MAX`].
 //!
-//! A payload is handed on byte for byte; what stood between frames is dropped.
+//! A payload is passed on byte for byte, and the padding between frames is dropped.
 //!
 //! # Errors
-//! HL7 forbids VT (0x0b) and FS (0x1c) inside a message, so a frame's end is never a guess: text before a VT, a VT or an
-//! FS inside a frame's text, a frame past the limit, an end of the connection inside a frame, UTF-16 where any of these
-//! are found in it.
+//! HL7 forbids VT (0x0b) and FS (0x1c) inside a message, so the codec never has to guess where a frame ends. The errors
+//! are: text before a VT, a VT or an FS inside a frame's text, a frame above the size limit, and a connection that ends
+//! inside a frame. Misplaced bytes in UTF-16 text are reported as a UTF-16 error instead.
 //!
 //! # After an error
-//! A broken frame is skipped as a whole, up to the end that any frame has: it causes one error, and whatever follows is
-//! decoded as if nothing had happened. No message is split or joined by this, as nothing of the broken frame is
-//! yielded. Only a VT followed by `MSH` ends it earlier: its sender has started over. If no end can be found (the limit
-//! is exceeded, silence follows the text, the connection ends) the error is the last: the codec
-//! [no longer knows](MllpCodec::is_lost) where a message begins, drops everything that arrives and repeats the error.
+//! A broken frame is skipped up to its regular end. It causes one error, and decoding then continues normally. No part
+//! of the broken frame is yielded, so no message is split or joined. Only a VT followed by `MSH` ends a broken frame
+//! earlier, because the sender has started over. If no end can be found (the limit is exceeded, silence follows the
+//! text, or the connection ends), the error is permanent: the codec [no longer knows](MllpCodec::is_out_of_sync) where
+//! a message begins, drops everything that arrives and repeats the error.
 //!
-//! [`MllpCodec::take_rejected`] hands out the beginning of the frame that failed, usually enough to read its MSH and so to
-//! name the message in the reply.
+//! [`MllpCodec::take_rejected`] returns the beginning of the broken frame. That is usually enough to read its MSH, so
+//! that the reply can name the message.
 //!
 //! # Memory
-//! The buffer never holds more of an unfinished frame than the limit, the padding behind it and one read; a payload is
+//! For an unfinished frame, the buffer holds at most the size limit, the trailing padding and one read. A payload is
 //! split off that buffer without copying.
 
 use std::fmt;
@@ -42,33 +43,33 @@ pub const START_OF_FRAME: u8 = 0x0b;
 pub const END_OF_FRAME: u8 = 0x1c;
 /// The byte that follows [`END_OF_FRAME`].
 pub const CARRIAGE_RETURN: u8 = 0x0d;
-/// Default for the largest payload, in bytes: that of an interface.
+/// Default size limit of a payload, in bytes. It equals the default limit of an interface.
 pub const PAYLOAD_BYTES_MAX: usize = ordo_wire::limits::PAYLOAD_BYTES_DEFAULT as usize;
-/// Most bytes between two frames, and before the first.
+/// Maximum number of padding bytes between two frames, or before the first frame.
 pub const PADDING_BYTES_MAX: usize = 64;
-/// Bytes of a broken frame kept for the error reply: many times the size of an MSH segment.
+/// Maximum number of bytes of a broken frame that are kept for the error reply: many times the size of an MSH segment.
 const REJECTED_BYTES_MAX: usize = 8 * 1024;
 
 /// Reasons why a stream of bytes is not a sequence of MLLP frames. Offsets count from the first byte of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Text stood where a frame must begin.
+    /// Text was found where a frame must begin.
     #[error(
         "expected the start of an MLLP frame (0x0b) but found 0x{found:02x} at byte {offset}: text before a frame"
     )]
     StartExpected {
         /// The byte that was found.
         found: u8,
-        /// Its offset.
+        /// The offset of the unexpected byte in the connection.
         offset: u64,
     },
-    /// More line ends, blanks and NUL than may stand between frames.
+    /// There are more line ends, blanks and NUL bytes between two frames than allowed.
     #[error("more than {PADDING_BYTES_MAX} bytes of padding between MLLP frames, at byte {offset}")]
     Padding {
-        /// Offset of the first byte too many.
+        /// Offset of the first padding byte beyond the limit.
         offset: u64,
     },
-    /// A frame within a frame: the VT of another message.
+    /// Another message's frame began before the current frame had ended.
     #[error(
         "a frame within a frame: a new MLLP frame began (0x0b) at byte {offset}, before the frame begun at byte {frame_offset} had ended"
     )]
@@ -81,20 +82,20 @@ pub enum FrameError {
     /// A VT inside a frame that does not begin another message.
     #[error("a control byte inside the text of an MLLP frame: 0x0b at byte {offset}")]
     StartInsideText {
-        /// Its offset.
+        /// The offset of the stray VT in the connection.
         offset: u64,
     },
-    /// An FS followed by text.
+    /// An FS (end of frame) is followed by text instead of CR.
     #[error(
         "a control byte inside the text of an MLLP frame: the end of a frame (0x1c) must be followed by 0x0d but 0x{found:02x} was found at byte {offset}"
     )]
     EndWithoutCarriageReturn {
         /// The byte found in place of CR.
         found: u8,
-        /// Its offset.
+        /// The offset of the unexpected byte in the connection.
         offset: u64,
     },
-    /// Text in UTF-16, in which any byte may be a framing byte.
+    /// The frame's text is in UTF-16, in which any byte may look like a framing byte.
     #[error(
         "UTF-16: the text of the MLLP frame begun at byte {frame_offset} is in UTF-16; send UTF-8 or a single-byte character set"
     )]
@@ -102,7 +103,7 @@ pub enum FrameError {
         /// Offset of the frame.
         frame_offset: u64,
     },
-    /// More payload than allowed.
+    /// The payload exceeds the size limit.
     #[error(
         "the MLLP frame begun at byte {frame_offset} is larger than the limit of {limit} bytes"
     )]
@@ -119,7 +120,7 @@ pub enum FrameError {
     Truncated {
         /// Offset of the frame.
         frame_offset: u64,
-        /// Bytes received of it, its VT included.
+        /// The number of bytes of the frame that were received, including the VT.
         received: usize,
     },
 }
@@ -127,7 +128,7 @@ pub enum FrameError {
 /// Errors on an MLLP connection.
 #[derive(Debug, thiserror::Error)]
 pub enum MllpError {
-    /// The received bytes are not framed as MLLP asks.
+    /// The received bytes are not valid MLLP frames.
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// The message to send contains a byte that would break the frame.
@@ -137,7 +138,7 @@ pub enum MllpError {
     Unframable {
         /// The offending byte, VT or FS.
         byte: u8,
-        /// Its position in the payload.
+        /// The position of the offending byte in the payload.
         position: usize,
     },
     /// The connection failed.
@@ -145,7 +146,7 @@ pub enum MllpError {
     Io(#[from] io::Error),
 }
 
-/// Decodes and encodes MLLP frames; see the [module](self) for its rules.
+/// Decodes and encodes MLLP frames; see the [module](self) for the rules.
 pub struct MllpCodec {
     payload_bytes_max: usize,
     /// Offset in the connection of the first buffered byte.
@@ -154,36 +155,36 @@ pub struct MllpCodec {
     padding: usize,
     /// State of the frame at the beginning of the buffer.
     frame: Frame,
-    /// The error after which nothing can be decoded.
+    /// The permanent framing error, after which nothing more can be decoded.
     lost: Option<FrameError>,
     rejected: Option<Bytes>,
 }
 
-/// A frame that is being received, or a broken one that is being skipped.
+/// The scan state of a frame that is being received, or of a broken frame that is being skipped.
 #[derive(Clone, Copy, Default)]
 struct Frame {
-    /// Position of its VT in the buffer; `None` while there is none.
+    /// Position of the frame's VT in the buffer; `None` until a VT is found.
     start: Option<usize>,
     /// Buffered bytes already examined, so that a frame that arrives in a thousand pieces is read only once.
     scanned: usize,
-    /// The first error found in it.
+    /// The first error found in the frame.
     fault: Option<FrameError>,
-    /// The frame is complete if nothing else arrives: its FS stands at `scanned`, and only padding follows.
+    /// True if the frame is complete unless more bytes arrive: an FS is at `scanned`, and only padding follows.
     ends_in_silence: bool,
 }
 
-/// Meaning of the bytes behind an FS.
+/// Whether an FS byte ends its frame, judging by the bytes that follow.
 enum End {
-    /// The frame ends, this many bytes behind the FS included.
+    /// The frame ends, and includes this many bytes after the FS.
     After(usize),
-    /// Undecided until more arrives. `if_nothing_comes` says whether it is an end if nothing does.
+    /// More bytes are needed to decide. `if_nothing_comes` is true if the FS ends the frame should no more arrive.
     Unknown { if_nothing_comes: bool },
-    /// No end: this byte, at this distance behind the FS, is text.
+    /// The FS does not end the frame: it is followed by the text byte `found`, at index `at` of the bytes after the FS.
     Text { found: u8, at: usize },
 }
 
 impl MllpCodec {
-    /// A codec for one connection that takes payloads of up to `payload_bytes_max` bytes.
+    /// Creates a codec for one connection that accepts payloads of up to `payload_bytes_max` bytes.
     pub fn new(payload_bytes_max: usize) -> Self {
         Self {
             payload_bytes_max,
@@ -195,26 +196,27 @@ impl MllpCodec {
         }
     }
 
-    /// After a framing error, returns up to 8 KiB from the beginning of the broken payload, once; if text stood before
-    /// a VT, the beginning of that text. `None` if nothing was received.
+    /// Takes up to 8 KiB from the beginning of the payload that caused the last framing error. If the error was text
+    /// without a VT, that text is returned. `None` if the payload was empty or has already been taken.
     pub fn take_rejected(&mut self) -> Option<Bytes> {
         self.rejected.take()
     }
 
-    /// Returns true if the codec no longer knows where a message begins: a framing error was the last.
+    /// Returns true if a permanent framing error has occurred, so that the codec no longer knows where a message
+    /// begins.
     pub fn is_lost(&self) -> bool {
         self.lost.is_some()
     }
 
-    /// Returns true if silence would decide something, after [`decode`](Decoder::decode) found nothing more: see
-    /// [`MllpCodec::after_silence`].
+    /// Returns true if the buffered bytes would yield a frame or an error should the peer send nothing more. Call this
+    /// after [`decode`](Decoder::decode) has returned `None`; see [`MllpCodec::after_silence`].
     pub fn awaits_silence(&self) -> bool {
         let unframed = self.frame.start.is_none() && self.frame.fault.is_some();
         self.lost.is_none() && (self.frame.ends_in_silence || unframed)
     }
 
-    /// Decodes like `decode`, but after a silence long enough to be deliberate: a frame that ends with an FS alone is
-    /// complete, and text without a VT is not going to get one.
+    /// Decodes like `decode`, but assumes that the peer has stopped sending: a frame that ends with an FS alone is
+    /// complete, and text without a VT is a permanent error.
     ///
     /// # Errors
     /// As `decode`.
@@ -232,8 +234,8 @@ impl MllpCodec {
         Err(self.lose(src, error))
     }
 
-    /// Skips everything that may stand between frames. Returns true if something else follows, recognized by its first
-    /// byte.
+    /// Skips the padding that is allowed between frames. Returns true if the buffer then begins with a byte that is
+    /// certainly not padding.
     fn skip_padding(&mut self, src: &mut BytesMut) -> Result<bool, MllpError> {
         let mut length = 0;
         while let Some(&byte) = src.get(length) {
@@ -250,7 +252,7 @@ impl MllpCodec {
         }
         self.padding += length;
         self.advance(src, length);
-        // The beginning of a byte order mark decides nothing yet.
+        // An incomplete byte order mark may still turn out to be padding.
         Ok(!src.is_empty() && !BYTE_ORDER_MARK.starts_with(src))
     }
 
@@ -270,7 +272,8 @@ impl MllpCodec {
                     frame_offset,
                     limit,
                 };
-                // The error names the size at which the limit was passed, however much arrived with it.
+                // Only the bytes up to the limit count as scanned, so that the result does not depend on how much
+                // arrived at once.
                 self.frame.scanned = mark - payload + self.payload_bytes_max + 1;
                 return Err(self.lose(src, self.frame.fault.unwrap_or(oversized)));
             }
@@ -310,13 +313,14 @@ impl MllpCodec {
         }
     }
 
-    /// Handles a framing byte at `scanned` that ends nothing: the frame is broken, and goes on behind it.
+    /// Skips a stray VT or FS at `scanned`, and marks the frame as broken. The frame continues after that byte.
     fn pass_over(&mut self, fault: FrameError) {
         self.frame.fault.get_or_insert(fault);
         self.frame.scanned += 1;
     }
 
-    /// Ends the frame: its text ends at `text_end`, and the next one may begin at `end`.
+    /// Consumes the current frame, and returns the payload or the first error. The payload ends at `text_end`, and the
+    /// next frame may begin at `end`.
     fn complete(
         &mut self,
         src: &mut BytesMut,
@@ -335,7 +339,8 @@ impl MllpCodec {
         Err(fault.into())
     }
 
-    /// Ends decoding for good: keeps the head of the broken frame, drops the rest.
+    /// Stops decoding permanently. Keeps the beginning of the broken frame for the error reply, and drops the rest of
+    /// the buffer.
     fn lose(&mut self, src: &mut BytesMut, error: FrameError) -> MllpError {
         let error = self.reject(src, self.frame.scanned.min(src.len()), error);
         self.lost = Some(error);
@@ -344,7 +349,8 @@ impl MllpCodec {
         error.into()
     }
 
-    /// Keeps the head of the broken frame, and reports UTF-16 as such.
+    /// Keeps the beginning of the broken frame for the error reply. Returns the error to report, which is a UTF-16
+    /// error if that encoding explains the failure.
     fn reject(&mut self, src: &BytesMut, text_end: usize, error: FrameError) -> FrameError {
         let (before, text) = match self.frame.start {
             Some(start) => (&src[..start], &src[start + 1..text_end.max(start + 1)]),
@@ -360,7 +366,7 @@ impl MllpCodec {
         }
     }
 
-    /// Drops buffered bytes; the rest begins a frame of its own.
+    /// Drops `length` buffered bytes, and resets the scan state for the next frame.
     fn advance(&mut self, src: &mut BytesMut, length: usize) {
         self.offset += length as u64;
         src.advance(length);
@@ -368,7 +374,8 @@ impl MllpCodec {
     }
 }
 
-/// Returns true if a message begins here, with or without a byte order mark; `None` while that is undecided.
+/// Returns whether `bytes` begins with `MSH`, with or without a byte order mark; `None` if more bytes are needed to
+/// decide.
 fn begins_message(bytes: &[u8]) -> Option<bool> {
     let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
     if bytes.len() < BYTE_ORDER_MARK.len() && BYTE_ORDER_MARK.starts_with(bytes) {
@@ -383,7 +390,7 @@ fn begins_message(bytes: &[u8]) -> Option<bool> {
     }
 }
 
-/// Decides from the bytes that follow an FS whether it ends its frame.
+/// Decides whether an FS ends the current frame, given the `bytes` that follow the FS.
 fn end_of_frame(bytes: &[u8]) -> End {
     let mut at = 0;
     loop {
@@ -453,7 +460,7 @@ impl Decoder for MllpCodec {
 
     fn decode_eof(&mut self, src: &mut BytesMut) -> Result<Option<Bytes>, MllpError> {
         if self.lost.is_some() && src.is_empty() {
-            // The error was reported already; now the connection is simply over.
+            // The permanent framing error was already reported, so this is a normal end of the stream.
             return Ok(None);
         }
         if let Some(frame) = self.decode(src)? {
@@ -468,7 +475,7 @@ impl Decoder for MllpCodec {
         let start = self.frame.start.unwrap_or_default();
         let error = match (self.frame.fault, self.frame.start) {
             (Some(fault), _) => fault,
-            // The beginning of a byte order mark.
+            // The buffer holds only an incomplete byte order mark.
             (None, None) => FrameError::StartExpected {
                 found: src[0],
                 offset: self.offset,

@@ -1,6 +1,10 @@
-//! MLLP out. Each `[[send]]` is one [state machine](machine) without I/O or clocks. Its [driver](sender) feeds it from the
-//! subscriptions and the [socket tasks](socket), and carries out what it decides. Replies to messages that are already
-//! settled go to [`late_replies`], which all senders and listeners share. `docs/internals/gateway.md` explains the design.
+//! Outbound MLLP: delivers messages to receivers. Each `[[send]]` is one [state machine](machine) without I/O or
+//! clocks. A [driver](sender) feeds the machine with events from the subscriptions and the [socket tasks](socket), and
+//! carries out its decisions.
+//!
+//! A message is *settled* when the receiver's reply, or its silence, decides the gateway's answer to the cluster.
+//! Replies to messages that are already settled go to [`late_replies`], which all `[[send]]` tables and listeners
+//! share. `docs/internals/gateway.md` explains the design.
 
 mod address;
 pub(crate) mod budget;
@@ -25,17 +29,19 @@ pub(crate) use self::address::Address;
 pub(crate) use self::late_replies::{LateReplies, Reporter};
 pub(crate) use self::sender::{Sender, Shared, answer};
 
-/// Time after its pause for which an unsettled message is still counted as waiting here.
+/// Time after the end of a retry pause for which the metrics still count the message as waiting at this gateway. A
+/// message that is not redelivered by then is assumed to have gone to another gateway.
 const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
-/// Pause before a delivery that could not be begun is tried again.
+/// Pause before retrying a delivery that the client library did not allow to begin, for example during a hold.
 pub(crate) const BEGIN_AGAIN: Duration = Duration::from_millis(200);
 
 /// Reason given when the cluster has been silent for so long that another consumer may hold the grant.
 pub(crate) const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
-/// Reason given when the gateway has stopped and its time for messages in flight is over.
+/// Reason given for a message that is still in flight when the gateway's shutdown timeout expires.
 pub(crate) const CUT_OFF: &str = "given up: the gateway stopped before the receiver answered";
 
-/// Makes the reason of an outage name the receiver: `ordo status` groups interfaces by that address.
+/// Prefixes the reason for an outage with the receiver's address, unless the reason already contains it. `ordo status`
+/// groups interfaces by that address.
 pub(crate) fn with_address(address: &str, reason: &str) -> String {
     if reason.contains(address) {
         reason.to_owned()
@@ -48,7 +54,8 @@ fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// Returns true if a message needs no answer from this gateway any more.
+/// Returns true if the cluster no longer needs an answer for a message: the destination has passed it, or now belongs
+/// to another interface id or incarnation.
 pub(crate) fn is_withdrawn(
     standing: &ordo_client::Standing,
     message: ordo_client::Position,
@@ -60,7 +67,7 @@ pub(crate) fn is_withdrawn(
     })
 }
 
-/// The time within which a message is expected again after an answer with this pause.
+/// Returns the time within which the cluster is expected to redeliver a message after an answer that asks for `pause`.
 pub(crate) fn comes_again_within(delivery: &Delivery, pause: Duration) -> Duration {
     let wait = if delivery.has_breaker() {
         pause.max(PROBE_EVERY)

@@ -1,8 +1,8 @@
-//! HTTP endpoints as receivers and as stages, called as the Standard Webhooks specification says.
+//! HTTP endpoints as receivers and as stages, called according to the Standard Webhooks specification.
 //!
-//! An [`Endpoint`] signs and posts requests. A [`Receiver`] turns responses into a consumer's answers, and a [`Stage`]
-//! into a worker's reports. Reasons and logs name an endpoint by `host:port` only: the path and query of its URL may
-//! contain a secret, and a response's body may contain patient data.
+//! A [`WebhookEndpoint`] signs and posts requests. A [`WebhookReceiver`] turns responses into a consumer's answers, and
+//! a [`WebhookStage`] into a worker's reports. Reasons and logs name an endpoint by `host:port` only: the path and
+//! query of its URL may contain a secret, and a response's body may contain patient data.
 
 mod body;
 mod connection;

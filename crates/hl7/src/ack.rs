@@ -1,8 +1,9 @@
-//! Acknowledgements: built for what was received, read for what was sent.
+//! Builds HL7 acknowledgements for received messages, and parses the acknowledgements of sent messages.
 //!
-//! # Which one is sent
-//! If MSH-15 and MSH-16 are both empty: *original mode*, one AA, AE or AR for every message. Otherwise *enhanced mode*,
-//! one accept acknowledgement CA, CE or CR under the condition MSH-15 names:
+//! # Which acknowledgement is sent
+//! If MSH-15 and MSH-16 are both empty, *original mode* applies: every message gets one AA, AE or AR. Otherwise
+//! *enhanced mode* applies: a message gets one accept acknowledgement (CA, CE or CR), under the condition that MSH-15
+//! names:
 //!
 //! | MSH-15 | sent |
 //! | --- | --- |
@@ -11,25 +12,26 @@
 //! | `ER` | CE and CR only |
 //! | `SU` | CA only |
 //!
-//! A value that HL7 does not know counts as `AL`: an acknowledgement too many does less harm than a sender that waits
-//! for one that never comes.
+//! A value that HL7 does not define counts as `AL`, because a superfluous acknowledgement does less harm than a sender
+//! that waits forever.
 //!
-//! Where MSH-15 asks for silence, MSH-16 may ask for more: an application acknowledgement AA, AE or AR under the same
-//! conditions (`NE` with `AL` gets one for every message). A second, deferred acknowledgement of a message is never
-//! sent.
+//! Where MSH-15 asks for no reply, MSH-16 may still ask for an application acknowledgement (AA, AE or AR) under the
+//! same conditions. For example, `NE` with `AL` gets one for every message. A second, deferred acknowledgement of a
+//! message is never sent.
 //!
-//! An acknowledgement (MSH-9.1 is ACK) is [not acknowledged](is_final): two systems would do so for ever. It only
-//! gets the [commit that it asks for](asks_commit). Any other reply (an MSA follows its header) is acknowledged as its MSH-15 and MSH-16 say, and not at all in original mode.
+//! An acknowledgement (MSH-9.1 is ACK) is [not acknowledged](is_final), because two systems would then acknowledge each
+//! other forever. It only gets the [commit that it asks for](asks_commit). Any other reply (an MSA follows its header)
+//! is acknowledged as its MSH-15 and MSH-16 say, and not at all in original mode.
 //!
-//! # What it holds
-//! `MSH`, `MSA` and, where the message was not accepted and is of version 2.5 or later, `ERR`. Separators, encoding
-//! characters, processing id, version and character set are the sender's own, so that fields copied from its message
-//! mean the same there. Sending and receiving application and facility change places. MSA-2 is MSH-10 byte for byte.
-//! The reason stands in MSA-3 (which all versions read) and in ERR, escaped, in the sender's character set where that is
-//! known and has its characters. MSA-4 is there only where sender and listener speak the sequence number protocol. MSH-9
-//! names the structure (`ACK^O01^ACK`) from version 2.4 on.
+//! # Contents of an acknowledgement
+//! The segments are `MSH`, `MSA` and, for a refused message of version 2.5 or later, `ERR`. Separators, encoding
+//! characters, processing id, version and character set are copied from the message, so that copied fields keep their
+//! meaning. The sending and receiving application and facility are swapped. MSA-2 is MSH-10 byte for byte. The reason
+//! goes into MSA-3 (which all versions read) and into ERR, escaped, and in the sender's character set as far as that
+//! set is known and has the characters. MSA-4 is present only if sender and listener use the sequence number protocol.
+//! MSH-9 names the structure (`ACK^O01^ACK`) from version 2.4 on.
 //!
-//! Building is a function of its arguments: time and control id are handed in.
+//! Building is deterministic: the caller passes in the time and the control id.
 
 mod received;
 
@@ -45,10 +47,11 @@ use crate::message::Message;
 use crate::msh::{EncodingCharacters, Msh, MshError, is_blank};
 use crate::time::Hl7Time;
 
-/// Longest reason written or read, in characters; MSA-3 and ERR-8 allow no more than 80 and 250, receivers cut.
+/// Maximum length of a reason that is written or read, in characters. ERR-8 allows 250. MSA-3 allows only 80, and
+/// receivers truncate the rest.
 const REASON_CHARACTERS_MAX: usize = 250;
 
-/// MSA-1.
+/// The acknowledgement code in MSA-1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum AckCode {
     /// AA: application accept.
@@ -93,8 +96,8 @@ impl AckCode {
             .find(|known| known.as_str().as_bytes() == code)
     }
 
-    /// The code that says the same in `codes`. The standard (version 2.5, section 2.9) reserves CR for an unacceptable
-    /// message type, version or processing id, none of which a gateway refuses.
+    /// Translates a code from the common convention to the convention `codes`. The standard (version 2.5, section 2.9)
+    /// reserves CR for an unacceptable message type, version or processing id, none of which a gateway refuses.
     fn written_in(self, codes: ReplyCodes) -> Self {
         match (codes, self) {
             (ReplyCodes::Standard, Self::ApplicationError) => Self::ApplicationReject,
@@ -104,7 +107,7 @@ impl AckCode {
         }
     }
 
-    /// Meaning of the code in common use, the same in both modes.
+    /// Returns the meaning of the code under the common convention, which is the same in original and enhanced mode.
     pub fn verdict(self) -> Verdict {
         match self {
             Self::ApplicationAccept | Self::CommitAccept => Verdict::Accept,
@@ -120,51 +123,52 @@ impl fmt::Display for AckCode {
     }
 }
 
-/// Codes in which a listener writes its refusals.
+/// The convention by which a listener chooses the reply codes of refusals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplyCodes {
-    /// As many products use them: AE or CE if the message may be sent again, AR or CR if it has to be changed.
+    /// The convention of many products: AE or CE if the message may be sent again, AR or CR if it has to be changed.
     #[default]
     Common,
-    /// As HL7 defines them: AR for a failure unrelated to the message, AE for an error in it, and CE for both.
+    /// The convention that HL7 defines: AR for a failure unrelated to the message, AE for an error in the message, and
+    /// CE for both.
     Standard,
 }
 
-/// A receiver's decision on a message, the same in both modes.
+/// A receiver's decision on a message, independent of whether original or enhanced mode is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Taken: the receiver is responsible for it now.
+    /// The message is accepted, and the receiver is now responsible for it.
     Accept,
-    /// Not taken this time; the same message may be taken later.
+    /// The message is refused, but may be accepted if it is sent again later.
     Error,
-    /// Not taken, and never will be: the sender must change it.
+    /// The message is refused permanently, and the sender must change it.
     Reject,
 }
 
-/// Acknowledgement that MSH-15 asks for.
+/// The acknowledgement mode that a message's MSH-15 asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AckMode {
-    /// MSH-15 and MSH-16 empty: AA, AE, AR.
+    /// MSH-15 and MSH-16 are empty: every message gets AA, AE or AR.
     Original,
-    /// `AL`: CA, CE, CR.
+    /// MSH-15 is `AL`: every message gets CA, CE or CR.
     Always,
-    /// `NE`, or empty while MSH-16 is set: nothing.
+    /// MSH-15 is `NE`, or empty while MSH-16 is set: no accept acknowledgement is sent.
     Never,
-    /// `ER`: CE, CR.
+    /// MSH-15 is `ER`: only the refusals CE and CR are sent.
     OnError,
-    /// `SU`: CA.
+    /// MSH-15 is `SU`: only the acceptance CA is sent.
     OnSuccess,
 }
 
 impl AckMode {
-    /// Mode requested by the message with this header.
+    /// Returns the mode that the message with this header requests.
     pub fn of(msh: &Msh<'_>) -> Self {
         let asked = msh.accept_acknowledgement_type().trim_ascii();
         match asked {
             _ if is_blank(asked) => match msh.application_acknowledgement_type().trim_ascii() {
                 b"AL" | b"NE" | b"ER" | b"SU" => Self::Never,
-                // A value that HL7 does not know counts as `AL`, for which original mode gives the same replies.
+                // An MSH-16 that HL7 does not define counts as `AL`, for which original mode gives the same replies.
                 _ => Self::Original,
             },
             b"NE" => Self::Never,
@@ -174,7 +178,8 @@ impl AckMode {
         }
     }
 
-    /// Code that conveys `verdict`; `None` if the sender wants no acknowledgement in this case.
+    /// Returns the code that conveys `verdict` in this mode; `None` if the sender wants no acknowledgement in this
+    /// case.
     pub fn code(self, verdict: Verdict) -> Option<AckCode> {
         let accepted = verdict == Verdict::Accept;
         match (self, verdict) {
@@ -191,7 +196,7 @@ impl AckMode {
     }
 }
 
-/// Kind of fault, from HL7 table 0357.
+/// The kind of error that an ERR segment reports, from HL7 table 0357.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCondition {
     /// 100: the message's structure is at fault.
@@ -227,15 +232,15 @@ impl ErrorCondition {
     }
 }
 
-/// Reason for not taking a message.
+/// The reason why a received message is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Kind of fault.
+    /// The kind of error, for the ERR segment.
     pub condition: ErrorCondition,
     /// Number of the MSH field at fault, if there is one.
     pub msh_field: Option<usize>,
-    /// Text for people: what is wrong and what is allowed. A text that is logged must not contain any of the message's
-    /// content.
+    /// A human-readable description of what is wrong and what is allowed. A text that is logged must not contain any of
+    /// the message's content.
     pub text: String,
 }
 
@@ -277,16 +282,16 @@ impl From<MshError> for Refusal {
 /// Result of handling a received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// AA or CA.
+    /// The message was accepted (AA or CA).
     Accepted,
-    /// AE or CE: may be sent again as it is.
+    /// A transient failure (AE or CE): the message may be sent again unchanged.
     Failed(Refusal),
-    /// AR or CR: must be changed before it is sent again.
+    /// A permanent refusal (AR or CR): the message must be changed before it is sent again.
     Rejected(Refusal),
 }
 
 impl Outcome {
-    /// The outcome without its reason.
+    /// Returns the outcome without its reason.
     pub fn verdict(&self) -> Verdict {
         match self {
             Self::Accepted => Verdict::Accept,
@@ -295,7 +300,7 @@ impl Outcome {
         }
     }
 
-    /// Reason why the message was not accepted.
+    /// Returns the reason why the message was refused; `None` if it was accepted.
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {
             Self::Accepted => None,
@@ -313,8 +318,9 @@ pub fn is_final(message: &Message<'_>) -> bool {
     msh.message_type().code == b"ACK" || is_reply && AckMode::of(&msh) == AckMode::Original
 }
 
-/// Returns true if the message is an application acknowledgement whose MSH-15 asks for a commit with this verdict. That
-/// starts no endless exchange, since a commit is never acknowledged.
+/// Returns true if the message is an application acknowledgement whose MSH-15 asks for an accept acknowledgement (CA,
+/// CE or CR) with this verdict. Answering it starts no endless exchange, since an accept acknowledgement is never
+/// acknowledged.
 pub fn asks_commit(message: &Message<'_>, verdict: Verdict) -> bool {
     let mode = AckMode::of(&message.msh());
     let is_of_application = message
@@ -323,7 +329,8 @@ pub fn asks_commit(message: &Message<'_>, verdict: Verdict) -> bool {
     is_of_application && mode != AckMode::Original && mode.code(verdict).is_some()
 }
 
-/// Code for the reply to the message with header `msh`: as MSH-15 asks, or as MSH-16 does if MSH-15 asks for silence.
+/// Returns the code for the reply to the message with header `msh`, or `None` if no reply is wanted. MSH-15 decides,
+/// and MSH-16 only if MSH-15 asks for no reply.
 pub fn reply_code(msh: &Msh<'_>, verdict: Verdict) -> Option<AckCode> {
     let application = || {
         let asked = match msh.application_acknowledgement_type().trim_ascii() {
@@ -337,9 +344,10 @@ pub fn reply_code(msh: &Msh<'_>, verdict: Verdict) -> Option<AckCode> {
     AckMode::of(msh).code(verdict).or_else(application)
 }
 
-/// Builds the acknowledgement of the message with header `msh`; `None` if the message asks for silence in this case.
+/// Builds the acknowledgement of the message with header `msh`; `None` if the message asks for no reply in this case.
 ///
-/// `control_id` becomes its MSH-10; it should be 20 characters at most, as versions before 2.7 allow no more.
+/// `control_id` becomes the acknowledgement's MSH-10. It should have at most 20 characters, the limit in versions
+/// before 2.7.
 pub fn acknowledge(
     msh: &Msh<'_>,
     outcome: &Outcome,
@@ -349,8 +357,8 @@ pub fn acknowledge(
     acknowledge_with(ReplyCodes::Common, msh, outcome, None, time, control_id)
 }
 
-/// As [`acknowledge`], in the given `codes` and with MSA-4: the `expected` sequence number, where sender and receiver
-/// have agreed on those.
+/// Like [`acknowledge`], but with the convention `codes`. If the sequence number protocol is used, `expected` is the
+/// expected sequence number for MSA-4.
 pub fn acknowledge_with(
     codes: ReplyCodes,
     msh: &Msh<'_>,
@@ -364,7 +372,8 @@ pub fn acknowledge_with(
     Some(build(msh, code, refusal, expected, time, control_id))
 }
 
-/// As [`acknowledge_with`], but in original mode whatever the message asks for.
+/// Like [`acknowledge_with`], but always replies in original mode (AA, AE or AR), even if the message asks for no
+/// reply.
 pub fn acknowledge_unasked(
     codes: ReplyCodes,
     msh: &Msh<'_>,
@@ -384,13 +393,13 @@ pub fn acknowledge_unasked(
     ))
 }
 
-/// Builds the reply to bytes without a readable header: an AR with an empty MSA-2, since whoever sent them is waiting
-/// for something. It uses the usual separators and is addressed to nobody.
+/// Builds the reply to bytes without a readable header: an AR with an empty MSA-2, because their sender is waiting for
+/// some reply. The reply uses the usual separators and is addressed to nobody.
 pub fn reject_unreadable(refusal: &Refusal, time: Hl7Time, control_id: &str) -> Bytes {
     reject_unreadable_with(ReplyCodes::Common, refusal, time, control_id)
 }
 
-/// As [`reject_unreadable`], in the given `codes`.
+/// Like [`reject_unreadable`], but with the convention `codes` for the reply code.
 pub fn reject_unreadable_with(
     codes: ReplyCodes,
     refusal: &Refusal,
@@ -440,7 +449,7 @@ fn build(
         }
         event => joined(&[b"ACK", event]),
     };
-    // A sender may use `+` or `.` as its field separator.
+    // Even times and numbers are escaped, because a sender may use `+` or `.` as its field separator.
     let escaped = |text: &str| escaped(text, out.separator, encoding, msh.charset());
     let time = escaped(&time.to_string());
     let mut header: [&[u8]; 18] = [b""; 18];
@@ -463,7 +472,7 @@ fn build(
         .unwrap_or_default();
     // MSH-1 is the separator that `segment` writes anyway.
     out.segment(b"MSH", &header[1..]);
-    // MSH-10 is echoed as it stands, even where it is blank: the sender finds its own bytes again.
+    // MSH-10 is echoed unchanged, even if it is blank, so that the sender recognizes its own control id.
     let code = code.as_str().as_bytes();
     out.segment(b"MSA", &[code, msh.field(10), &text, &expected]);
 

@@ -1,4 +1,5 @@
-//! Several messages in one frame: an envelope (FHS, BHS), or one message after the other without any.
+//! Splits a frame that holds several HL7 messages, either in a batch or file envelope (BHS, FHS) or simply
+//! concatenated.
 
 mod envelope;
 
@@ -11,32 +12,33 @@ use self::envelope::Envelope;
 use crate::charset::Reading;
 use crate::msh::{from_header, is_segment_end};
 
-/// Most messages taken out of one frame.
+/// Maximum number of messages that one frame may be split into.
 pub const MESSAGES_MAX: usize = 10_000;
 
-/// Treatment of several messages in one frame, in a batch (BHS, FHS) or one after the other.
+/// What a listener does with a frame that holds several messages, in a batch (BHS, FHS) or concatenated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Batch {
-    /// Refuses all of them.
+    /// Refuses all messages of the frame.
     #[default]
     Refuse,
-    /// Makes each a message of its own, in order.
+    /// Stores each message separately, in order.
     Split,
 }
 
 /// The messages of a frame, or of a file.
 pub struct Frame {
-    /// The messages, each as it stands in the frame up to the next or to the end of the batch.
+    /// The raw bytes of each message, up to the next message or the next segment of the envelope.
     pub messages: Vec<Bytes>,
     /// The first defect of the envelope. If there is one, none of the messages may be accepted.
     pub fault: Option<EnvelopeError>,
-    /// Segments of the envelope, if there is one.
+    /// The FHS segment, if the frame has a file header.
     file: Option<Bytes>,
+    /// The last BHS segment, if the frame has a batch header.
     batch: Option<Bytes>,
 }
 
-/// Kinds of segment that divide a frame.
+/// The kinds of segment at which a frame is split: MSH, FHS, BHS, BTS and FTS.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Message,
@@ -47,10 +49,11 @@ enum Kind {
 }
 
 impl Kind {
-    /// Kind of a line; `None` if it belongs to the message before it. Only a header at the very start of its line may
-    /// have another field separator than the frame's first segment: free text with line breaks must not divide it.
+    /// Classifies a line; `None` if the line belongs to the preceding message. `separator` is the field separator of
+    /// the frame's first segment. A header with a different separator counts only at the very start of its line, so
+    /// that free text with line breaks does not split a message.
     fn of(line: &[u8], separator: Option<&u8>) -> Option<Self> {
-        // Files that were joined may each begin with a byte order mark.
+        // Concatenated files may each begin with a byte order mark.
         let segment = from_header(line);
         let is_trailer = segment.get(3).is_none_or(|byte| Some(byte) == separator);
         let is_header =
@@ -67,7 +70,8 @@ impl Kind {
 }
 
 impl Frame {
-    /// Finds the messages of a frame without copying them; `None` if it contains a single message, or none.
+    /// Splits a frame into its messages without copying them. Returns `None` if there is nothing to split: the frame is
+    /// one plain message, or does not begin with an MSH or envelope segment.
     pub fn open(payload: &Bytes) -> Option<Self> {
         let header = from_header(payload);
         let separator = header.get(3);
@@ -112,8 +116,8 @@ impl Frame {
         (!is_single || frame.fault.is_some()).then_some(frame)
     }
 
-    /// Says why none of the messages is accepted, and what would help; `None` if a listener with this setting takes
-    /// them one by one.
+    /// Returns the reason, with a remedy, why the whole frame is refused; `None` if a listener with this setting
+    /// accepts the messages one by one.
     pub fn refusal(&self, setting: Batch) -> Option<String> {
         let count = self.messages.len();
         let is_bare = self.file.is_none() && self.batch.is_none();
@@ -143,8 +147,9 @@ impl Frame {
         })
     }
 
-    /// Builds the reply to an envelope: its replies in an envelope of the same kind, in the other direction. `None` if
-    /// the frame had no envelope. An envelope declares no character set, so `reading` is that of its messages.
+    /// Wraps the `replies` to a batch or file in an envelope of the same kind, with sender and receiver swapped.
+    /// Returns `None` if the frame had no envelope. An envelope declares no character set, so the caller passes the
+    /// `reading` of the messages.
     pub fn reply(
         &self,
         replies: &[Bytes],
@@ -180,17 +185,18 @@ impl Frame {
     }
 }
 
-/// A line without the blanks, NUL or end-of-file mark (0x1a) with which some senders end a file.
+/// Strips the trailing blanks, NUL bytes and end-of-file marks (0x1a) with which some senders end a file.
 fn without_padding(line: &[u8]) -> &[u8] {
     let is_text = |byte: &u8| !matches!(byte, b' ' | b'\t' | 0x00 | 0x1a);
     &line[..line.iter().rposition(is_text).map_or(0, |last| last + 1)]
 }
 
-/// Builds the header that answers `line`: sender and receiver change places, and field 12 names its control id.
+/// Builds the FHS or BHS segment that answers the header `line`. Sender and receiver are swapped, and field 12 refers
+/// to the control id of `line`.
 fn header(name: &[u8], line: &[u8], reading: Reading, time: &str, control_id: &str) -> Vec<u8> {
     let separator = line.get(3).copied().unwrap_or(b'|');
     let fields: Vec<_> = reading.split(line, separator).collect();
-    // The first is the name; field 1 is the separator itself, as in MSH.
+    // `fields[0]` is the segment's name, and field 1 is the separator itself, as in MSH.
     let field = |number: usize| fields.get(number - 1).copied().unwrap_or_default();
     let declared = match field(2) {
         b"" => b"^~\\&",

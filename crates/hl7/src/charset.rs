@@ -1,12 +1,12 @@
-//! Character sets, as far as a gateway needs them: to know where a byte is a character of its own and so may separate
-//! fields, and to read and write the reasons given to people.
+//! Character sets, as far as a gateway needs them: to find the separators in a message, and to decode and encode
+//! human-readable reasons.
 //!
-//! In most sets every byte below 0x80 is ASCII. In some, such a byte may be the second one of a character: 0x7c in a
-//! Japanese name is no field separator. MSH-18, or the listener's `charset`, says which set it is.
+//! In most sets every byte below 0x80 is ASCII. In some, such a byte may be the second byte of a character: 0x7c in a
+//! Japanese name is not a field separator. MSH-18, or the listener's `charset`, names the set.
 //!
-//! Sets of two bytes are decoded by `encoding_rs`. ISO 2022 (escape sequences that say what the following bytes are:
-//! ISO IR87, ISO IR159, KS X 1001, CNS 11643) is followed here: the library has only one of its sets, since the web has no
-//! other, and only the escape sequences matter, not the characters.
+//! Double-byte sets are decoded by `encoding_rs`. ISO 2022, in which escape sequences select the set of the following
+//! bytes (ISO IR87, ISO IR159, KS X 1001, CNS 11643), is scanned by this module. The library supports only the one
+//! variant that the web uses, and finding separators needs only the escape sequences, not the characters.
 //!
 //! `tests/data/hl7-charsets.tsv` has the test vectors, which the Java and Python clients share.
 
@@ -30,42 +30,43 @@ const SHIFT_IN: u8 = 0x0f;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Charset {
     pub(crate) reading: Reading,
-    /// Codec for its text; `None` if only its ASCII part is known.
+    /// The codec for text in this set; `None` if only the set's ASCII part can be decoded.
     pub(crate) encoding: Option<&'static Encoding>,
 }
 
-/// Rules for telling which bytes are characters of their own.
+/// How a character set is scanned for separators, that is, how to tell an ASCII byte from a part of a multibyte
+/// character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// All bytes below 0x80.
+    /// Every byte below 0x80 is an ASCII character.
     Bytes,
-    /// Depends on the escape sequences.
+    /// ISO 2022: escape sequences and shifts decide whether a byte is an ASCII character.
     Iso2022,
-    /// Found by a decoder: the second byte of a character may be below 0x80.
+    /// The text has to be decoded, because the second byte of a character may be below 0x80.
     Decoded(&'static Encoding),
 }
 
 impl Charset {
-    /// Default for messages whose set nobody names.
+    /// The default for messages whose character set is neither declared nor configured.
     pub const ASCII: Self = Self {
         reading: Reading::Bytes,
         encoding: None,
     };
 
-    /// Looks up a set by name: one of HL7 table 0211, as in MSH-18, or a label that is usual on the web.
+    /// Looks up a character set by its name in HL7 table 0211, as used in MSH-18, or by a common web label.
     #[must_use]
     pub fn named(name: &[u8]) -> Option<Self> {
         names::look_up(name)
     }
 
-    /// Returns true if a byte below 0x80 may be part of another character.
+    /// Returns true if a byte below 0x80 may be part of a multibyte character in this set.
     #[must_use]
     pub fn is_multibyte(self) -> bool {
         self.reading != Reading::Bytes
     }
 
-    /// Reads MSH-18: text begins in the first of its sets that is more than ASCII, and escape sequences switch to the
-    /// others. `None` if it names no known set.
+    /// Parses MSH-18, which may list several sets. Text begins in the first set other than ASCII, and escape sequences
+    /// switch to the others. Returns `None` if the field names no known set.
     pub(crate) fn declared(field: &[u8], repetition: u8) -> Option<Self> {
         let names = field.split(|byte| *byte == repetition);
         names.filter_map(Self::named).reduce(|first, next| Self {
@@ -77,7 +78,7 @@ impl Charset {
         })
     }
 
-    /// Decodes text in this set; `None` if only its ASCII part is known, or if the bytes are not valid in it.
+    /// Decodes text strictly in this set; `None` if the set has no codec, or if the bytes are invalid.
     #[must_use]
     pub fn decode(self, text: &[u8]) -> Option<String> {
         let decoded = self
@@ -86,9 +87,9 @@ impl Charset {
         decoded.map(String::from)
     }
 
-    /// Reads text that is said to be in this set. Senders often name the wrong one, or none, so where every byte is a
-    /// character, valid UTF-8 is taken as that, and what the set does not explain as Windows-1252. `None` if it cannot be
-    /// read.
+    /// Decodes text leniently, because senders often declare the wrong set or none. For sets in which every byte below
+    /// 0x80 is ASCII, this tries UTF-8, then the declared set, then Windows-1252. Returns `None` if the text cannot be
+    /// decoded.
     #[must_use]
     pub fn read(self, text: &[u8]) -> Option<Cow<'_, str>> {
         let utf_8 = str::from_utf8(text).ok().map(Cow::Borrowed);
@@ -105,7 +106,8 @@ impl Charset {
         }
     }
 
-    /// Encodes a character in this set; `None` if the set does not have it. Never empty, and never a control byte.
+    /// Encodes a character in this set; `None` if the set lacks the character. The result is never empty, and never a
+    /// control byte.
     #[must_use]
     pub fn encode(self, character: char) -> Option<Vec<u8>> {
         if character.is_ascii() {
@@ -118,14 +120,15 @@ impl Charset {
         let mut utf_8 = [0; 4];
         let text = character.encode_utf8(&mut utf_8);
         let (bytes, _, unmappable) = self.encoding?.encode(text);
-        // The library's ISO 8859-1 has characters in place of ISO's control bytes.
+        // `encoding_rs` treats ISO 8859-1 as Windows-1252, which has characters where ISO has the control bytes 0x80 to
+        // 0x9f.
         let printable = bytes.len() > 1 || bytes.first().is_some_and(|byte| *byte >= 0xa0);
         (!unmappable && printable).then(|| bytes.into_owned())
     }
 }
 
 impl Reading {
-    /// All readings in which a separator byte may be part of another character.
+    /// All modes in which a separator byte may be part of a multibyte character.
     pub(crate) const MULTIPLE_BYTES: [Self; 5] = [
         Self::Iso2022,
         Self::Decoded(SHIFT_JIS),
@@ -134,7 +137,7 @@ impl Reading {
         Self::Decoded(BIG5),
     ];
 
-    /// Finds the first `separator`, an ASCII byte, that is a character of its own.
+    /// Finds the first occurrence of the ASCII byte `separator` that is not part of a multibyte character.
     fn position(self, text: &[u8], separator: u8) -> Option<usize> {
         match self {
             Self::Bytes => text.iter().position(|byte| *byte == separator),
@@ -153,12 +156,13 @@ impl Reading {
     }
 }
 
-/// Restores HL7's delimiters in text decoded from ISO 2022: after `ESC ( J`, their bytes are a yen sign and an overline.
+/// Restores HL7's delimiters `\` and `~` in text decoded from ISO 2022. After `ESC ( J`, their bytes decode as a yen
+/// sign and an overline.
 pub(crate) fn with_ascii_delimiters(text: &str) -> String {
     text.replace('¥', "\\").replace('‾', "~")
 }
 
-/// Returns true if text is UTF-16, recognized by its mark or by the zeros in `MSH`.
+/// Returns true if a message is in UTF-16, judging by a byte order mark or by the zero bytes in `MSH`.
 pub fn is_utf16(text: &[u8]) -> bool {
     [&b"\xff\xfe"[..], b"\xfe\xff", b"M\0S\0H", b"\0M\0S\0H"]
         .iter()
@@ -202,10 +206,10 @@ fn position_iso_2022(text: &[u8], separator: u8) -> Option<usize> {
                 match &rest[..intermediates] {
                     b"$" | b"$(" => two_bytes = true,
                     b"(" => two_bytes = false,
-                    // Other sets are selected by shifts, or by bytes from 0x80 on.
+                    // Other escape sequences designate sets that only shifts, or bytes from 0x80 on, select.
                     _ => {}
                 }
-                // The last byte of the sequence, which names the set.
+                // The final byte of the escape sequence, which names the set, is skipped too.
                 let names = intermediates > 0
                     && rest
                         .get(intermediates)
@@ -223,17 +227,18 @@ fn position_iso_2022(text: &[u8], separator: u8) -> Option<usize> {
 
 fn position_decoded(text: &[u8], separator: u8, encoding: &'static Encoding) -> Option<usize> {
     let mut decoder = encoding.new_decoder_without_bom_handling();
-    // Space for whatever one byte can complete.
+    // Enough room for the output that one input byte can produce.
     let mut decoded = [0; 32];
     for at in 0..text.len() {
         loop {
             let (result, read, written) =
                 decoder.decode_to_utf8_without_replacement(&text[at..=at], &mut decoded, false);
             if read == 0 && matches!(result, DecoderResult::Malformed(..)) {
-                // The bytes before it were no character, and this byte starts a new one.
+                // The preceding bytes were malformed. This byte was not consumed and starts a new character, so the
+                // loop feeds it again.
                 continue;
             }
-            // A byte that ends a longer character shows as that character.
+            // If the byte ends a multibyte character, the decoder outputs that character instead of the separator.
             if text[at] == separator && decoded[..written].last() == Some(&separator) {
                 return Some(at);
             }

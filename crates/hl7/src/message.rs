@@ -1,12 +1,12 @@
-//! A read-only view of an HL7 message: segments, fields, components, all borrowed from its bytes.
+//! A read-only view of an HL7 message: segments, fields and components, all borrowed from the message's bytes.
 //!
-//! Our own and small rather than the `hl7-parser` crate, for four reasons: that one wants the whole message as UTF-8
-//! (MSH-18 may say otherwise), refuses headers without MSH-2 (such messages must be read far enough to report what is
-//! missing), allocates a tree of every component to answer one question, and its errors may quote the message. All that
-//! is needed here is to look up a few fields and to leave every byte alone.
+//! Ordo only needs to look up a few fields without changing any byte. The `hl7-parser` crate is not used, for four
+//! reasons: it needs the whole message as UTF-8 (MSH-18 may say otherwise), refuses headers without MSH-2 (such
+//! messages must be read far enough to report what is missing), allocates a tree of every component for a single
+//! lookup, and may quote the message in errors.
 //!
-//! Segments end in CR, LF or CRLF, mixed or not. A line that is no segment (free text with a line break in it) is
-//! skipped over by name like any segment nobody asks for.
+//! Segments end in CR, LF or CRLF, which may be mixed. A line that is not a segment, such as free text after a line
+//! break, is treated as a segment with an unknown name and so ignored.
 
 use crate::charset::{Charset, Pieces, Reading};
 use crate::msh::{self, EncodingCharacters, Msh, MshError, from_header, is_segment_end};
@@ -27,7 +27,7 @@ pub struct Segment<'a> {
     reading: Reading,
 }
 
-/// One field, raw.
+/// One field as raw bytes, neither unescaped nor decoded.
 #[derive(Clone, Copy)]
 pub struct Field<'a> {
     bytes: &'a [u8],
@@ -36,7 +36,7 @@ pub struct Field<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Reads the header and nothing more.
+    /// Parses only the header. The other segments are scanned on demand.
     ///
     /// # Errors
     /// As [`Msh::scan`].
@@ -44,7 +44,7 @@ impl<'a> Message<'a> {
         Self::read_in(bytes, None)
     }
 
-    /// Like [`Message::read`], but reads the message in `charset` if MSH-18 names no set.
+    /// Like [`Hl7Message::read`], but reads the message in `charset` if MSH-18 names no set.
     ///
     /// # Errors
     /// As [`Msh::scan`].
@@ -55,12 +55,12 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// The header.
+    /// Returns the MSH segment.
     pub fn msh(&self) -> Msh<'a> {
         self.msh
     }
 
-    /// All segments in order, MSH first; empty lines left out.
+    /// Returns all segments in order, beginning with MSH. Empty lines are skipped.
     pub fn segments(&self) -> impl Iterator<Item = Segment<'a>> + use<'a> {
         let separator = self.msh.field_separator();
         let encoding = self.msh.encoding_characters();
@@ -76,22 +76,23 @@ impl<'a> Message<'a> {
             })
     }
 
-    /// All segments with that name, in order.
+    /// Returns all segments with the given name, in order.
     pub fn named(&self, name: &'static str) -> impl Iterator<Item = Segment<'a>> + use<'a> {
         self.segments()
             .filter(move |segment| segment.name() == name.as_bytes())
     }
 
-    /// The first segment with that name.
+    /// Returns the first segment with the given name.
     pub fn first(&self, name: &'static str) -> Option<Segment<'a>> {
         self.named(name).next()
     }
 
-    /// Field `number` of the first segment with that name, MSH included; `None` without such a segment.
+    /// Returns field `number` of the first segment named `segment`, which may be MSH; `None` if there is no such
+    /// segment.
     pub fn field(&self, segment: &str, number: usize) -> Option<Field<'a>> {
         let mut segments = self.segments();
         let found = segments.find(|found| found.name() == segment.as_bytes())?;
-        // MSH-1 is the separator itself.
+        // MSH-1 is the separator itself, so the fields of MSH are shifted by one.
         Some(found.field(number - usize::from(segment == "MSH" && number > 0)))
     }
 
@@ -105,7 +106,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Returns true if the last segment has a terminator, too; senders differ.
+    /// Returns true if the last segment has a terminator, which some senders omit.
     pub fn is_ended(&self) -> bool {
         self.bytes.last().is_some_and(|byte| is_segment_end(*byte))
     }
@@ -144,7 +145,7 @@ impl<'a> Segment<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// The field as it stands.
+    /// Returns the field's bytes, neither unescaped nor decoded.
     pub fn raw(&self) -> &'a [u8] {
         self.bytes
     }
@@ -154,7 +155,7 @@ impl<'a> Field<'a> {
         msh::is_blank(self.bytes)
     }
 
-    /// Repetitions of the field; a single one, which may be empty, if it does not repeat.
+    /// Returns the repetitions of the field. A field that does not repeat yields one item, which may be empty.
     pub fn repetitions(&self) -> impl Iterator<Item = Field<'a>> + use<'a> {
         let encoding = self.encoding;
         let reading = self.reading;

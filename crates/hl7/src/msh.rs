@@ -1,15 +1,15 @@
-//! The message header, read in place.
+//! The message header (MSH), read in place.
 //!
-//! A gateway must know who sent a message, its control id and which acknowledgement is wanted, and nothing else. So the
-//! MSH segment is read at byte level, without parsing what follows and without re-encoding anything: MSH-3 of a
-//! message is the very bytes between its separators. In some character sets a byte inside a character may look like a
-//! separator; MSH-18, or the listener's `charset`, tells which set it is.
+//! A gateway needs to know only who sent a message, its control id, and which acknowledgement is wanted. The MSH
+//! segment is therefore read at byte level, without parsing what follows and without re-encoding anything: a field is
+//! exactly the bytes between its separators. In some character sets a byte inside a character may look like a
+//! separator. MSH-18, or the listener's `charset`, names the set.
 //!
-//! Only reading skips a byte order mark, line ends and blanks before `MSH`; they stay in the message.
+//! A byte order mark, line ends and blanks before `MSH` are skipped when reading, but stay in the message.
 //!
 //! MSH-2, MSH-9 and everything after the header are *not* required here. A message that lacks them is accepted, stored
-//! and then judged by the interface's stages, where an operator sees it and can redrive it. Only a message that
-//! can't be identified or answered is refused at once: one without MSH or without MSH-10, or whose fields are shifted.
+//! and then validated by the interface's stages, where an operator can see and redrive it. Only a message that can't be
+//! identified or answered is refused at once: one without MSH or without MSH-10, or whose fields are shifted.
 
 mod alignment;
 
@@ -19,18 +19,19 @@ use uuid::Uuid;
 
 use crate::charset::{BYTE_ORDER_MARK, Charset, Pieces, Reading, is_utf16};
 
-/// Name space of the message ids derived from HL7 headers: UUIDv5 of the DNS name `hl7.ordo.invalid`.
+/// Namespace of the message ids derived from HL7 headers: UUIDv5 of the DNS name `hl7.ordo.invalid`.
 ///
-/// Permanent: another value would make every message of a sender that repeats itself look new.
+/// This value must never change, or the duplicates of earlier messages would no longer be recognized.
 pub const MESSAGE_ID_NAMESPACE: Uuid = Uuid::from_u128(0x5bce54cb_29585479_8213d43a_14b3c63a);
 
-/// Reasons why bytes can't be taken as an HL7 message. Each names the fault and its place, and none contains content.
+/// Reasons why bytes are not a usable HL7 message. Each names the fault and its location, and none contains message
+/// content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MshError {
     /// No bytes at all.
     #[error("not HL7: the message is empty")]
     Empty,
-    /// It does not begin with `MSH`.
+    /// The message does not begin with `MSH`.
     #[error("not HL7: the message begins with 0x{first:02x}, not with an MSH segment")]
     NotHl7 {
         /// The first byte found.
@@ -46,14 +47,14 @@ pub enum MshError {
         "the message is an HL7 batch or file (FHS or BHS segment); send its messages one by one"
     )]
     Batch,
-    /// It ends before MSH-2 can begin.
+    /// The message ends before MSH-2 can begin.
     #[error("not HL7: the message ends within its first {length} bytes, before MSH-2")]
     TooShort {
         /// Length of the message in bytes.
         length: usize,
     },
-    /// A letter, digit, blank, control or non-ASCII byte in place of the field separator, or one that separates the
-    /// parts of a field.
+    /// The field separator (MSH-1) is unusable: a letter, digit, blank, control or non-ASCII byte, or one of the
+    /// encoding characters of MSH-2.
     #[error("MSH-1 field separator is 0x{found:02x}, which can't separate fields")]
     FieldSeparator {
         /// The byte found.
@@ -71,22 +72,22 @@ pub enum MshError {
     /// MSH-10 is present but blank.
     #[error("MSH-10 message control id is missing")]
     ControlIdMissing,
-    /// The fields of a header in ASCII are not in their places.
+    /// The fields of an ASCII-only header are shifted, probably by a missing or extra separator.
     #[error(
         "the fields of MSH are shifted by {by:+}, so MSH-10 is not the control id; look for a missing or unescaped \
          field separator"
     )]
     Shifted {
-        /// Number of fields by which they are late.
+        /// The number of positions by which the fields are shifted; positive if they come too late.
         by: isize,
     },
-    /// The fields of a header with other characters are not in their places.
+    /// The fields of a header with non-ASCII bytes are shifted, probably by an undeclared double-byte character set.
     #[error(
         "the fields of MSH are shifted by {by:+}, so MSH-10 is not the control id; the likely cause is a double-byte \
          character set that is undeclared or wrongly declared: name the set in MSH-18 or in the gateway's charset setting"
     )]
     ShiftedByCharset {
-        /// Number of fields by which they are late.
+        /// The number of positions by which the fields are shifted; positive if they come too late.
         by: isize,
     },
 }
@@ -110,8 +111,8 @@ impl MshError {
     }
 }
 
-/// MSH-2: the bytes that separate the parts of a field. Those not declared have their usual values, and so have those
-/// that are not ASCII: in no character set would every such byte be a character.
+/// MSH-2: the bytes that separate the parts of a field. A character that is missing or not ASCII gets its usual value,
+/// because a non-ASCII byte may be part of a multibyte character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodingCharacters {
     /// Between components, usually `^`.
@@ -125,7 +126,7 @@ pub struct EncodingCharacters {
 }
 
 impl EncodingCharacters {
-    /// `^~\&`
+    /// The standard encoding characters, `^~\&`.
     pub const USUAL: Self = Self {
         component: b'^',
         repetition: b'~',
@@ -160,11 +161,11 @@ impl EncodingCharacters {
 /// MSH-9, raw: for example `ORM`, `O01`, `ORM_O01`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MessageType<'a> {
-    /// MSH-9.1
+    /// The message code (MSH-9.1), such as `ORM`.
     pub code: &'a [u8],
-    /// MSH-9.2
+    /// The trigger event (MSH-9.2), such as `O01`.
     pub event: &'a [u8],
-    /// MSH-9.3, often absent.
+    /// The message structure (MSH-9.3), which is often absent.
     pub structure: &'a [u8],
 }
 
@@ -176,7 +177,7 @@ impl MessageType<'_> {
 }
 
 impl fmt::Display for MessageType<'_> {
-    /// `ORM^O01`, for people; see [`printable`].
+    /// Formats the type for display, as in `ORM^O01`; see [`printable`].
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&printable(self.code, 16))?;
         if !self.event.is_empty() {
@@ -189,7 +190,7 @@ impl fmt::Display for MessageType<'_> {
 /// The header of a message, borrowed from its bytes.
 #[derive(Clone, Copy)]
 pub struct Msh<'a> {
-    /// From `MSH` to just before the segment's end.
+    /// The segment's bytes, from `MSH` up to but not including the terminator.
     segment: &'a [u8],
     separator: u8,
     encoding: EncodingCharacters,
@@ -255,15 +256,17 @@ impl<'a> Msh<'a> {
         msh.encoding = EncodingCharacters::from_msh2(msh.field(2));
         msh.charset = msh.find_charset(charset);
         if msh.encoding.contains(separator) {
-            // MSH-2 does not declare all of them: a reply's components would read as fields.
+            // The separator equals a default for an encoding character that MSH-2 omits, so a reply's components would
+            // be read as fields.
             Err(MshError::FieldSeparator { found: separator })
         } else {
             Ok(msh)
         }
     }
 
-    /// Finds the character set: the one that MSH-18 names if reading in that set finds the same MSH-18, else the
-    /// listener's.
+    /// Determines the message's character set: the set that MSH-18 names, or else `otherwise`, or else ASCII. The
+    /// position of MSH-18 depends on the set, so a multibyte set is used for scanning only if that scan finds an MSH-18
+    /// which names the same set.
     fn find_charset(&self, otherwise: Option<Charset>) -> Charset {
         let declared = |reading| {
             let as_read = Self {
@@ -279,11 +282,11 @@ impl<'a> Msh<'a> {
         let is_ascii = |byte: &u8| byte.is_ascii_graphic() || *byte == b' ';
         let said = Charset::declared(self.character_set(), self.encoding.repetition);
         let found = if self.segment.iter().all(is_ascii) {
-            // It is the same in all of them.
+            // A header of printable ASCII is split the same way in every character set.
             said
         } else {
             let multibyte = Reading::MULTIPLE_BYTES.into_iter().find_map(declared);
-            // If reading in a set does not find the MSH-18 that names it, the header is not in that set.
+            // If no multibyte set finds an MSH-18 that names it, the header is scanned byte by byte.
             let reading = Reading::Bytes;
             multibyte.or(said.map(|said| Charset { reading, ..said }))
         };
@@ -295,17 +298,18 @@ impl<'a> Msh<'a> {
         self.charset
     }
 
-    /// MSH-1
+    /// MSH-1 field separator.
     pub fn field_separator(&self) -> u8 {
         self.separator
     }
 
-    /// MSH-2, completed with the usual characters.
+    /// MSH-2 encoding characters, with the usual ones in place of any that are missing.
     pub fn encoding_characters(&self) -> EncodingCharacters {
         self.encoding
     }
 
-    /// Field `number` as it stands, empty where the segment ends before it. MSH-1 is the separator itself.
+    /// Returns the raw bytes of field `number`, which are empty if the segment ends earlier. MSH-1 is the separator
+    /// itself.
     pub fn field(&self, number: usize) -> &'a [u8] {
         match number {
             0 => &[],
@@ -318,7 +322,7 @@ impl<'a> Msh<'a> {
         self.reading().split(&self.segment[4..], self.separator)
     }
 
-    /// How the characters of the message are delimited in its character set.
+    /// Returns how the message's character set is scanned for separators.
     pub fn reading(&self) -> Reading {
         self.charset.reading
     }
@@ -362,7 +366,7 @@ impl<'a> Msh<'a> {
     /// MSH-10 message control id.
     ///
     /// # Errors
-    /// If the segment ends before it or the field is empty, blank or the HL7 null (`""`).
+    /// If the segment ends before MSH-10, or the field is empty, blank or the HL7 null (`""`).
     pub fn control_id(&self) -> Result<&'a [u8], MshError> {
         let last = self.fields_from_2().count() + 1;
         if last < 10 {
@@ -421,9 +425,9 @@ impl<'a> Msh<'a> {
 
     /// The identity of the message: UUIDv5 in [`MESSAGE_ID_NAMESPACE`] of MSH-3, MSH-4 and MSH-10.
     ///
-    /// The hashed name is, for each of the three in this order, its length in bytes as a big-endian `u32` followed by
-    /// its raw bytes. The lengths keep `AB`, `C` apart from `A`, `BC` without any byte that a field couldn't hold. The
-    /// bytes are taken as they stand: no trimming, no unescaping, no case folding, components and all.
+    /// The hashed name is, for each of the three fields in this order, the length in bytes as a big-endian `u32`
+    /// followed by the raw bytes. The lengths distinguish `AB`, `C` from `A`, `BC` without reserving a delimiter byte.
+    /// Whole fields are hashed, with all components and without trimming, unescaping or case folding.
     ///
     /// # Errors
     /// As [`Msh::control_id`]: without MSH-10 a message has no identity.
@@ -435,7 +439,7 @@ impl<'a> Msh<'a> {
         ]))
     }
 
-    /// The identity of the sender: the same, of MSH-3 and MSH-4 alone.
+    /// The identity of the sender, derived like the message id but from MSH-3 and MSH-4 alone.
     pub fn sender_id(&self) -> Uuid {
         id_of(&[self.sending_application(), self.sending_facility()])
     }
@@ -444,14 +448,14 @@ impl<'a> Msh<'a> {
 fn id_of(parts: &[&[u8]]) -> Uuid {
     let mut name = Vec::with_capacity(parts.iter().map(|part| part.len() + 4).sum());
     for part in parts {
-        // A field lies within one frame, which is far below 4 GiB; the low 32 bits are its length.
+        // The cast cannot truncate, because a field lies within one frame, which is far below 4 GiB.
         name.extend_from_slice(&(part.len() as u32).to_be_bytes());
         name.extend_from_slice(part);
     }
     Uuid::new_v5(&MESSAGE_ID_NAMESPACE, &name)
 }
 
-/// The message from its header on, without a byte order mark, line ends and blanks before it.
+/// Strips any byte order marks, line ends and blanks that precede a message's header.
 pub fn from_header(message: &[u8]) -> &[u8] {
     let mut rest = message;
     loop {
@@ -476,8 +480,9 @@ pub fn is_blank(field: &[u8]) -> bool {
     field.is_empty() || field == b"\"\""
 }
 
-/// Formats an identifier as printable ASCII, with `?` for anything else, cut to `length_max` characters. For headers,
-/// tables and log lines; only ever used on MSH fields and codes, never on anything after the header.
+/// Formats an identifier as printable ASCII, with `?` for any other byte, truncated to `length_max` characters. The
+/// result goes into headers, tables and logs, so use this only on MSH fields and codes, never on content after the
+/// header.
 pub fn printable(identifier: &[u8], length_max: usize) -> String {
     let shown = |byte: &u8| {
         if byte.is_ascii_graphic() || *byte == b' ' {

@@ -1,11 +1,11 @@
-//! Points in time as HL7 writes them.
+//! HL7 timestamps.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A point in time, printed as an HL7 time stamp in UTC: `20260131235959.123+0000`.
 ///
-/// It is passed in wherever a time is written, so that the output is a function of its arguments.
+/// Functions that write a time take it as an argument, so that their output is deterministic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hl7Time(i64);
 
@@ -15,7 +15,7 @@ impl Hl7Time {
         Self(unix_ms)
     }
 
-    /// Reads the wall clock. For people and time stamps only: nothing is decided by it.
+    /// Reads the wall clock. The value is only for display and timestamps, and no decision depends on it.
     pub fn now() -> Self {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -31,7 +31,8 @@ impl Hl7Time {
 
 impl fmt::Display for Hl7Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A time outside the calendar's range prints as its epoch rather than panicking: it is only a label.
+        // A time outside the calendar's range prints as the Unix epoch instead of panicking, since the time is only
+        // informational.
         let time = chrono::DateTime::from_timestamp_millis(self.0).unwrap_or_default();
         write!(f, "{}", time.format("%Y%m%d%H%M%S%.3f+0000"))
     }

@@ -1,4 +1,4 @@
-//! Checks a configuration, whatever it came from.
+//! Validates a configuration, whether it was read from a file or built in code.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -9,10 +9,10 @@ use ordo_wire::limits::STAGE_WAIT_MS_MAX;
 use super::{GatewayConfig, ListenConfig, Problem, SendConfig, Unknown, security};
 use crate::template::{NAME_BYTES_MAX, Template, is_name_byte};
 
-/// The cluster's own rule for names.
+/// Describes the cluster's rule for names, for error messages.
 const NAME_ALLOWED: &str = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
 const PLAINTEXT_ALLOWED: &str = "a loopback address, any address that requires TLS, or allow_plaintext = true on a trusted network";
-/// Range for the payload limit: no interface may allow a larger payload.
+/// Allowed range of `inbound.payload_bytes`. The upper end is the largest payload that any interface may allow.
 const PAYLOAD_BYTES: std::ops::RangeInclusive<usize> =
     1_024..=ordo_wire::limits::PAYLOAD_BYTES_MAX as usize;
 const REPEATS: std::ops::RangeInclusive<usize> = 1..=1_000_000;
@@ -21,7 +21,7 @@ const CAP: std::ops::RangeInclusive<usize> = 1..=1_000_000;
 const CONNECTIONS: std::ops::RangeInclusive<usize> = 1..=10_000;
 
 impl GatewayConfig {
-    /// Finds every invalid value, except those that only a file can contain.
+    /// Finds every invalid value. Errors that only a file can contain, such as a wrong type, are found while reading.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         for (i, address) in self.cluster.iter().enumerate() {
@@ -49,9 +49,10 @@ impl GatewayConfig {
         problems
     }
 
-    /// Refuses a `[[send]]` whose messages come back to it through this gateway's own listeners.
+    /// Reports each `[[send]]` whose messages would loop back to it through this gateway's own listeners.
     fn check_loops(&self, problems: &mut Vec<Problem>) {
-        // The sends that get what each send sends.
+        // `next[i]` lists the sends that would deliver the messages of send `i` again, after a listener has received
+        // them.
         let next: Vec<_> = self
             .send
             .iter()
@@ -87,7 +88,8 @@ impl GatewayConfig {
         }
     }
 
-    /// Everything in that interface is filtered, so no order may get there.
+    /// Checks that no `[[listen]]` or `[[send]]` uses `inbound.refused_interface`. Every message in that interface is
+    /// filtered out, so a real message there would never be delivered.
     fn check_refused_interface(&self, problems: &mut Vec<Problem>) {
         let (Some(name), key) = (&self.inbound.refused_interface, "inbound.refused_interface")
         else {
@@ -153,7 +155,7 @@ impl GatewayConfig {
         for (i, send) in self.send.iter().enumerate() {
             let key = |name: &str| format!("send[{i}].{name}");
             match send.prefix() {
-                // Every interface.
+                // A bare `*` means every interface.
                 Some("") => {}
                 Some(prefix) => check_name(key("interface"), prefix, problems),
                 None => check_name(key("interface"), &send.interface, problems),
@@ -162,7 +164,7 @@ impl GatewayConfig {
             if let Some(webhook) = &send.webhook {
                 self.check_webhook(&key, webhook, send.tls.as_ref(), problems);
             } else if send.address.starts_with("http://") || send.address.starts_with("https://") {
-                // It is not quoted: its query may contain a secret.
+                // The error does not quote the URL, because its query may contain a secret.
                 let allowed = "host:port for MLLP; a webhook needs a [[send]] with url instead";
                 problems.push(Problem::new(key("address"), "a URL", allowed));
             } else if !is_address(&send.address) || send.address.contains(['/', ' ']) {
@@ -268,7 +270,7 @@ impl GatewayConfig {
     }
 }
 
-/// Checks the interface of an address, or the template that finds it for each message.
+/// Checks a listener's interface name, or its template and the settings that go with a template.
 fn check_interfaces(
     key: &dyn Fn(&str) -> String,
     listen: &ListenConfig,
@@ -301,14 +303,15 @@ fn check_interfaces(
     }
 }
 
-/// Returns true if only one of two listeners can have its address: 0.0.0.0 and [::] stand for all of the machine's.
+/// Returns true if two listeners cannot both bind their addresses. `0.0.0.0` and `[::]` stand for all of the machine's
+/// addresses.
 fn collide(one: SocketAddr, other: SocketAddr) -> bool {
     let all = one.ip().is_unspecified() || other.ip().is_unspecified();
     let same_port = one.port() == other.port() && one.port() != 0;
     same_port && one.is_ipv4() == other.is_ipv4() && (all || one == other)
 }
 
-/// Returns true if an address is surely that of a listener on this machine.
+/// Returns true if connecting to `address` certainly reaches the local `listener`.
 fn reaches(address: &str, listener: SocketAddr) -> bool {
     let ip = listener.ip();
     host_and_port(address).is_some_and(|(host, port)| {
@@ -318,7 +321,7 @@ fn reaches(address: &str, listener: SocketAddr) -> bool {
     })
 }
 
-/// Returns true if a send gets every message that a listener accepts.
+/// Returns true if a `[[send]]` delivers every message that a listener accepts.
 fn takes_all_of(send: &SendConfig, listen: &ListenConfig) -> bool {
     match (send.prefix(), Template::parse(&listen.interface)) {
         (Some(prefix), Ok(template)) => template.prefix().starts_with(prefix),
@@ -327,7 +330,7 @@ fn takes_all_of(send: &SendConfig, listen: &ListenConfig) -> bool {
     }
 }
 
-/// Returns true if two receivers would be the same destination of the same interface.
+/// Returns true if two `[[send]]` tables would deliver the same destination of the same interface.
 fn overlap(one: &SendConfig, other: &SendConfig) -> bool {
     let interfaces = match (one.prefix(), other.prefix()) {
         (Some(one), Some(other)) => one.starts_with(other) || other.starts_with(one),

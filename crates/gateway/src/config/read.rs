@@ -1,4 +1,4 @@
-//! The keys of a gateway's configuration, with their types.
+//! Reads the keys of a gateway's TOML file, and checks their types.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::{
     OutboundConfig, Problem, Replies, ReplyAfter, SendConfig, Unknown, security, webhook,
 };
 
-/// Ranges are left to `check`, which also sees configurations that were built in code.
+/// A range that allows any number. Ranges are enforced in `check`, which also validates configurations built in code.
 const ANY: std::ops::RangeInclusive<u64> = 0..=u64::MAX;
 
 const ADDRESS_ALLOWED: &str = "an IP address and port, such as \"127.0.0.1:2575\"";
@@ -33,7 +33,7 @@ const HEADERS_ALLOWED: &str =
 const KEY_ALLOWED: &str =
     "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
 
-/// Reads the configuration, with defaults in place of unusable values, and returns those as problems.
+/// Reads the configuration. Each unusable value is replaced by its default, and returned as a problem.
 pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
     let reader = Reader::new([layer]);
     let mut config = GatewayConfig::default();
@@ -74,8 +74,8 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
     (config, reader.into_problems())
 }
 
-/// Reads the `i`th listener. A missing value is reported here, and replaced by one that the later checks don't report
-/// again.
+/// Reads the `i`th listener. A missing value is reported here, and replaced by a placeholder that the later checks
+/// don't report again.
 fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
     let address = table.required("address", ADDRESS_ALLOWED);
     let interface: Option<String> = table.required("interface", "the name of an interface");
@@ -205,7 +205,7 @@ fn read_outbound(mut table: Table<'_>, outbound: &mut OutboundConfig) {
     table.finish();
 }
 
-/// Opens a subtable that has a meaning even if it is empty.
+/// Opens a subtable whose mere presence has a meaning, even if it is empty. Returns `None` if the subtable is absent.
 pub(super) fn optional_table<'a>(parent: &mut Table<'a>, name: &'static str) -> Option<Table<'a>> {
     let table = parent.table(name);
     parent.has(name).then_some(table)
@@ -262,7 +262,7 @@ fn read_messages(table: &mut Table<'_>) -> MessageConfig {
     table.set("ignored", &mut ignored, IGNORED_ALLOWED);
     for name in ignored {
         match FieldName::parse(&name) {
-            // MSH-1 and MSH-2 define how all other fields are read.
+            // MSH-1 and MSH-2 cannot be ignored, because they define how all other fields are read.
             Some(field) if field.segment != "MSH" || field.number > 2 => {
                 messages.ignored.push(field);
             }
@@ -272,7 +272,7 @@ fn read_messages(table: &mut Table<'_>) -> MessageConfig {
     messages
 }
 
-/// `unknown` of a listener, as written in the file.
+/// The value of a listener's `unknown` key, as written in the file.
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 enum UnknownValue {

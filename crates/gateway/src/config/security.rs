@@ -18,8 +18,8 @@ pub(super) const NAME_ALLOWED: &str = "a DNS name or an IP address, without a po
 /// TLS on the connections to a receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SendTls {
-    /// The CAs or fingerprints that are trusted, and the gateway's client certificate. A webhook that has neither
-    /// trusts the system's CAs.
+    /// The trusted CAs or fingerprints, and the gateway's client certificate. A webhook with neither CAs nor
+    /// fingerprints trusts the system's CAs.
     pub settings: Settings,
     /// Name expected in the receiver's certificate; `None` for the host of its address.
     pub server_name: Option<String>,
@@ -32,7 +32,7 @@ pub struct CredentialsConfig {
     pub ca: Option<PathBuf>,
     /// PEM file with the client certificate.
     pub certificate: Option<PathBuf>,
-    /// PEM file with its key.
+    /// PEM file with the client certificate's private key.
     pub key: Option<PathBuf>,
     /// Name expected in the nodes' certificates, instead of the host of each address.
     pub server_name: Option<String>,
@@ -43,20 +43,20 @@ pub struct CredentialsConfig {
 /// How the connections of one address are protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Its key in the configuration: `cluster[0]`, `listen[0]`, `send[0]`, `stage[0]` or `http`.
+    /// The address's key in the configuration: `cluster[0]`, `listen[0]`, `send[0]`, `stage[0]` or `http`.
     pub key: String,
-    /// The address.
+    /// The address, as `host:port`.
     pub address: String,
     /// Whether TLS is used.
     pub tls: Mode,
     /// Whether the other end must present a certificate.
     pub peer_certificate: Mode,
-    /// True if that certificate is checked by its fingerprint instead of a CA.
+    /// True if the peer's certificate is verified by its fingerprint instead of a CA.
     pub is_pinned: bool,
 }
 
 impl CredentialsConfig {
-    /// The credentials for the client library. No file is read.
+    /// Converts the settings to the client library's credentials, without reading any file.
     #[must_use]
     pub fn credentials(&self) -> Credentials {
         let mut credentials = Credentials::new();
@@ -77,7 +77,7 @@ impl CredentialsConfig {
 }
 
 impl SendConfig {
-    /// The name that the receiver's certificate must have, unless it is pinned.
+    /// Returns the name that the receiver's certificate must have, unless the certificate is pinned by fingerprint.
     pub(crate) fn server_name(&self) -> &str {
         let given = self.tls.as_ref().and_then(|tls| tls.server_name.as_deref());
         given.unwrap_or_else(|| Connector::host_of(&self.address))
@@ -108,11 +108,11 @@ impl GatewayConfig {
         all.chain(self.http.map(http)).collect()
     }
 
-    /// Describes every address beyond loopback on which messages may travel in plaintext, doubtful TLS files, and
-    /// webhooks without `require_outcome`.
+    /// Returns warnings about non-loopback addresses on which messages may travel in plaintext, questionable TLS files,
+    /// webhooks without `require_outcome`, and stages that post HL7 as JSON.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        // The HTTP pages contain no messages.
+        // The `http` address serves only health checks and metrics, and no messages.
         let is_exposed = |endpoint: &Endpoint| {
             endpoint.key != "http"
                 && endpoint.tls != Mode::Required
@@ -133,7 +133,7 @@ impl GatewayConfig {
             .collect()
     }
 
-    /// The TLS files of the connections to the cluster, if those use TLS.
+    /// Returns the TLS settings for the connections to the cluster; `None` if they use plaintext.
     pub(crate) fn cluster_tls(&self) -> Option<Settings> {
         let credentials = self
             .credentials
@@ -193,7 +193,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Reads `[http_tls]` or `[listen.tls]`, which has `keys`.
+/// Reads `[http_tls]` or `[listen.tls]`. `keys` lists the optional TLS keys that the table accepts.
 pub(super) fn read_listener(mut table: Table<'_>, keys: &[TlsKey]) -> Settings {
     let read = TlsTable::read(&mut table, keys);
     let settings = read.listener(&table, &TlsTable::default(), Mode::Required);
@@ -212,7 +212,7 @@ pub(super) fn read_send(mut table: Table<'_>) -> SendTls {
     }
 }
 
-/// Reads the `tls` table of a webhook. An https URL needs none, and no CA in it.
+/// Reads the `tls` table of a webhook. For an https URL, both the table and the CA in it are optional.
 pub(super) fn read_webhook(table: Option<Table<'_>>, url: &WebhookUrl) -> Option<SendTls> {
     let Some(mut table) = table else {
         return url.is_https().then(SendTls::default);
@@ -220,7 +220,8 @@ pub(super) fn read_webhook(table: Option<Table<'_>>, url: &WebhookUrl) -> Option
     if table.has("ca") || table.has("fingerprints") {
         return Some(read_send(table));
     }
-    // `TlsTable` would report the missing CA. A certificate without its key is reported when the files are read.
+    // The keys are read directly, because `TlsTable` would report the missing CA. A certificate without its key is
+    // reported when the files are read.
     let certificate = table.path("certificate", "a PEM file with a valid certificate");
     let key = table.path(
         "key",
@@ -249,7 +250,8 @@ pub(super) fn read_credentials(mut table: Table<'_>) -> CredentialsConfig {
     let read = TlsTable::read(&mut table, &[]);
     let server_name = read_server_name(&mut table);
     let mut token_file = table.path("token_file", TOKEN_FILE);
-    // The error about a missing file would quote it.
+    // A token given in place of a path is rejected here, because the later error about a missing file would quote the
+    // token.
     if token_file.take_if(|path| is_token(path)).is_some() {
         table.invalid("token_file", "a token instead of its path", TOKEN_FILE);
     }

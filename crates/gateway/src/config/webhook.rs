@@ -47,45 +47,46 @@ const WEBHOOK_KEYS: [&str; 11] = [
     "orders_as_json",
 ];
 
-/// An HTTP endpoint, which is called as the Standard Webhooks specification says.
+/// Settings of an HTTP endpoint, which is called according to the Standard Webhooks specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebhookConfig {
     /// Where requests are posted.
     pub url: WebhookUrl,
-    /// File with the signing secret, or with two during a rotation.
+    /// File with the signing secret, or with two secrets during a rotation.
     pub secret_file: PathBuf,
     /// File with the value of the `Authorization` header.
     pub authorization_file: Option<PathBuf>,
-    /// Content type of messages that have no `content-type` header; `"hl7"` for text in the character set of MSH-18.
+    /// Content type for messages that have no `content-type` header. The special value `"hl7"` means `text/plain` in
+    /// the character set that MSH-18 names.
     pub content_type: String,
     /// Time limit for writing a request and reading its response.
     pub timeout: Duration,
-    /// Most requests in flight, over all interfaces.
+    /// Maximum number of requests in flight, across all interfaces.
     pub concurrency: u32,
     /// Longest pause that `Retry-After` can ask for.
     pub retry_after_max: Duration,
     /// Number of consecutive rejections at which delivery is held or the stage suspended; 0 for never.
     pub rejects_max: u32,
-    /// Meaning of each status.
+    /// Overrides of how each HTTP status is treated.
     pub status: StatusRules,
-    /// A 2xx response counts only with the header `ordo-outcome`, and a body only with a known length.
+    /// Whether a 2xx response must have the header `ordo-outcome`, and a response body a known length, to be accepted.
     pub require_outcome: bool,
-    /// Multipart orders are posted as JSON instead of protobuf.
+    /// Whether multipart orders are posted as JSON instead of protobuf.
     pub orders_as_json: bool,
 }
 
-/// A stage that an HTTP endpoint works on.
+/// One `[[stage]]` table: a stage whose worker is an HTTP endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StageConfig {
     /// Name of the stage.
     pub name: String,
     /// Only interfaces whose names begin with this are served.
     pub interface_prefix: String,
-    /// Every body that is not empty replaces the payload, even a placeholder such as `null`.
+    /// Whether every non-empty response body replaces the payload, even a placeholder such as `null`.
     pub literal_bodies: bool,
-    /// The endpoint.
+    /// The settings of the HTTP endpoint.
     pub webhook: WebhookConfig,
-    /// TLS on its connections: set exactly if the URL is https.
+    /// TLS settings for the connections to the endpoint; set if and only if the URL is https.
     pub tls: Option<SendTls>,
 }
 
@@ -95,11 +96,11 @@ pub struct WebhookUrl {
     url: Url,
     /// The `Host` header.
     pub(crate) host: HeaderValue,
-    /// Path and query.
+    /// The URL's path and query, which form the request target.
     pub(crate) target: Uri,
 }
 
-/// Meaning of a response's status.
+/// How the gateway treats an HTTP response status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnStatus {
@@ -115,7 +116,7 @@ pub enum OnStatus {
     Hold,
 }
 
-/// Overrides of the default meanings, by status (`409`) or class (`5xx`).
+/// Overrides of how HTTP statuses are treated, keyed by status (`409`) or class (`5xx`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct StatusRules(BTreeMap<String, OnStatus>);
@@ -144,7 +145,7 @@ impl WebhookConfig {
 }
 
 impl super::ListenConfig {
-    /// Returns true if an interface may get messages from this listener.
+    /// Returns true if this listener may store messages in the given interface.
     pub(crate) fn may_feed(&self, interface: &str) -> bool {
         let Some((fixed_part, _)) = self.interface.split_once('{') else {
             return self.interface == interface;
@@ -157,7 +158,7 @@ impl WebhookUrl {
     /// Parses a URL.
     ///
     /// # Errors
-    /// Says what is wrong with it, without quoting it.
+    /// Describes what is wrong, without quoting the URL, which may contain a secret.
     pub fn parse(text: &str) -> Result<Self, String> {
         let url = Url::parse(text).map_err(|error| format!("not a URL ({error})"))?;
         if !matches!(url.scheme(), "http" | "https") {
@@ -180,7 +181,7 @@ impl WebhookUrl {
         }
     }
 
-    /// Its `host:port`.
+    /// Returns the URL's `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
         let host = self.url.host_str().unwrap_or_default();
@@ -188,11 +189,12 @@ impl WebhookUrl {
         format!("{host}:{port}")
     }
 
-    /// Its name as a receiver: the address and a hash, because the path and the query may hold a secret.
+    /// Returns the name under which the cluster knows this receiver: `host:port#` and a hash of the URL. The URL is
+    /// hashed because the path and the query may hold a secret.
     pub(crate) fn receiver(&self) -> String {
         let hash = digest(&SHA256, self.url.as_str().as_bytes());
         let start = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-        // A name has at most 255 bytes.
+        // A receiver's name has at most 255 bytes: 238 for the address, and 17 for `#` and the hash.
         format!(
             "{:.238}#{:016x}",
             self.address(),
@@ -200,7 +202,7 @@ impl WebhookUrl {
         )
     }
 
-    /// Returns true if it uses TLS.
+    /// Returns true if the URL's scheme is https.
     #[must_use]
     pub fn is_https(&self) -> bool {
         self.url.scheme() == "https"
@@ -214,7 +216,8 @@ impl fmt::Debug for WebhookUrl {
 }
 
 impl StatusRules {
-    /// The meaning of a status: its own rule, else that of its class, else the default.
+    /// Returns how a status is treated: by the rule for that status, else by the rule for its class, else by the
+    /// default.
     #[must_use]
     pub fn of(&self, status: u16) -> OnStatus {
         let own = self.0.get(&status.to_string());
@@ -239,7 +242,8 @@ impl StatusRules {
     }
 }
 
-/// Reads the webhook of a `[[send]]`, if it has a URL, and reports the keys of the other protocol.
+/// Reads the webhook settings of a `[[send]]`; `None` if the table has no `url`. Reports MLLP keys in a table with
+/// `url`, and webhook keys in a table without.
 pub(super) fn read_send(table: &mut Table<'_>) -> Option<WebhookConfig> {
     if table.has("url") {
         for name in MLLP_KEYS.into_iter().filter(|name| table.has(name)) {
@@ -272,7 +276,8 @@ pub(super) fn read_stage(i: usize, mut table: Table<'_>) -> StageConfig {
     }
 }
 
-/// An unusable value is reported here, and replaced by one that the later checks do not report again.
+/// Reads the settings that webhook receivers and stages share. An unusable value is reported here, and replaced by a
+/// placeholder that the later checks do not report again.
 fn read(table: &mut Table<'_>) -> WebhookConfig {
     let url = match table.value("url") {
         None => Err("missing".to_owned()),
@@ -333,7 +338,8 @@ fn secret_path(table: &mut Table<'_>, name: &'static str, allowed: &str) -> Opti
 }
 
 impl GatewayConfig {
-    /// Describes every webhook that takes any 2xx response for its endpoint's answer.
+    /// Returns a warning for each webhook without `require_outcome`, which would mistake any 2xx response, such as a
+    /// proxy's maintenance page, for the endpoint's answer.
     pub(super) fn outcome_warnings(&self) -> impl Iterator<Item = String> {
         let send = self.send.iter().enumerate().filter_map(|(i, send)| {
             Some((
@@ -359,7 +365,7 @@ impl GatewayConfig {
             })
     }
 
-    /// A warning for each stage that gets the messages of an MLLP listener as JSON.
+    /// Returns a warning for each stage that posts the HL7 messages of an MLLP listener with a JSON content type.
     pub(super) fn content_type_warnings(&self) -> impl Iterator<Item = String> {
         let gets_hl7 = |stage: &StageConfig| {
             let prefix = stage.interface_prefix.as_str();

@@ -1,4 +1,5 @@
-//! What all `[[send]]` tables with one address know about its receiver. Only errors and new habits take a lock.
+//! State that all `[[send]]` tables with the same address share about the receiver: the learned reply behavior, and
+//! recent internal errors (HL7 error codes 206 and 207). Only recording an error or new behavior takes a lock.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -13,11 +14,14 @@ use tokio::time::Instant;
 pub(crate) struct Address {
     pub(super) habits: watch::Sender<ReceiverHabits>,
     first_error_at: OnceLock<Instant>,
-    /// When the newest message that it has accepted was begun, in microseconds after the first error.
+    /// When the gateway began to write the newest message that the receiver has accepted, in microseconds after
+    /// `first_error_at`.
     accepted_us: AtomicU64,
-    /// The time of the last internal error, and its message if no other has had one since the last acceptance.
+    /// The time of the receiver's last internal error, and the affected message if it is the only one with such an
+    /// error since the last acceptance.
     last_error: Mutex<Option<(Instant, Option<Position>)>>,
-    /// The last internal error came from the application, about which a commit says nothing.
+    /// True if the last internal error came in an application reply. A commit (CA) then does not show that the receiver
+    /// has recovered.
     pub(super) is_application_failing: AtomicBool,
 }
 
@@ -35,7 +39,8 @@ impl Address {
         self.accepted_us.load(Relaxed) > self.micros(time)
     }
 
-    /// Notes an internal error. Returns its message if no other has had one since the last acceptance.
+    /// Records that the receiver has reported an internal error for `message`. Returns `message` if no other message
+    /// has had such an error since the receiver last accepted one.
     pub(super) fn note_error(&self, message: Position, now: Instant) -> Option<Position> {
         self.first_error_at.get_or_init(|| now);
         let mut last = self

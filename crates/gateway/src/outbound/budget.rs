@@ -1,12 +1,17 @@
-//! Bounds the connections to receivers, so that senders and the cluster keep their file descriptors.
+//! Limits the connections to receivers, so that file descriptors remain for incoming connections and for the cluster.
 
 use crate::config::GatewayConfig;
 use crate::gateway::StartError;
 
-/// Descriptors for the cluster, the HTTP pages, DNS and files.
+/// File descriptors that are reserved for the cluster, the HTTP server, DNS and files.
 const RESERVED: usize = 256;
 
-/// The connections of each prefix whose interfaces have their own. With the pools, they get at least a quarter of the descriptors.
+/// Returns the connection limit for each prefix with `connections = "each"`, given the process's `limit` of file
+/// descriptors.
+///
+/// Listeners, webhooks and single interfaces are reserved first, but at least a quarter of `limit` remains for
+/// prefixes. Pools get their configured size from that, and the other prefixes share the rest equally. Fails if the
+/// pools do not fit.
 pub(crate) fn connections_per_prefix(
     config: &GatewayConfig,
     limit: usize,

@@ -8,17 +8,17 @@ use ordo_tls::HandshakeError;
 use crate::seams::{Dialed, Sockets};
 use crate::tls::TlsClient;
 
-/// A receiver's address.
+/// Opens TCP connections, with TLS if configured, to one receiver.
 pub(crate) struct Tcp {
     pub(crate) sockets: Arc<dyn Sockets>,
     pub(crate) address: String,
-    /// Time limit for DNS and TCP. A handshake has its own.
+    /// Timeout for the DNS lookup and the TCP connect. The TLS handshake has a separate timeout.
     pub(crate) limit: Duration,
     pub(crate) tls: Option<Arc<TlsClient>>,
 }
 
 impl Tcp {
-    /// Connects; fails with a reason for people.
+    /// Connects to the receiver. The error is a human-readable reason.
     pub(crate) async fn dial(&self) -> Result<Dialed, String> {
         let mut dialed = self.sockets.dial(&self.address, self.limit).await?;
         if let Some(tls) = &self.tls {
@@ -28,7 +28,7 @@ impl Tcp {
         Ok(dialed)
     }
 
-    /// Records a failed handshake, and returns the reason for people.
+    /// Counts a failed TLS handshake in the metrics, and returns a human-readable reason.
     pub(crate) fn handshake_failed(&self, error: &HandshakeError) -> String {
         if let Some(tls) = &self.tls {
             tls.count_failure(error);

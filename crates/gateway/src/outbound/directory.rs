@@ -1,4 +1,4 @@
-//! The interfaces of a `[[send]]`.
+//! Discovers the interfaces that a `[[send]]` has to deliver.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,29 +13,32 @@ use tokio::time::sleep;
 use super::Shared;
 use crate::config::{OutboundConfig, SendConfig};
 
+/// The first feature level that supports subscriptions to a prefix.
 const PREFIX_LEVEL: u32 = 8;
-/// Least time after which an interface of a prefix is idle. With the default `affinity_ms`, that takes a minute.
+/// Minimum time without a message after which an interface under a prefix counts as idle. The actual time is twice
+/// `affinity_ms` if that is longer: a minute by default.
 const IDLE_MIN: Duration = Duration::from_secs(15);
-/// Pause before a prefix that was refused is subscribed to again.
+/// Pause before subscribing to a prefix again after the cluster has refused the subscription.
 const ASKED_EVERY: Duration = Duration::from_secs(10);
-/// Interfaces that are resumed at once when the receiver is back before the end of a pause.
+/// Maximum number of concurrent calls that resume suspended interfaces when the receiver is available again.
 const RESUMED_AT_ONCE: usize = 16;
 
+/// The interfaces that a `[[send]]` subscribes to by name.
 #[derive(Default)]
 pub(crate) struct Listing {
     pub(crate) names: BTreeSet<String>,
-    /// What any of them knows about the receiver.
+    /// The receiver's learned reply behavior, merged from the destinations of all listed interfaces.
     pub(super) habits: ReceiverHabits,
 }
 
-/// What a `[[send]]` learns about its interfaces.
+/// An event that tells a `[[send]]` which interfaces to deliver.
 pub(crate) enum Found {
     /// Interfaces to subscribe to by name.
     Listed(Listing),
     Prefix(PrefixEvent),
 }
 
-/// The options of a subscription to one interface of a `[[send]]`, or to its prefix.
+/// Builds the options for subscribing to `name`, which is one interface of a `[[send]]` or its prefix.
 pub(crate) fn options(to: &SendConfig, limits: &OutboundConfig, name: &str) -> SubscribeTo {
     let of_webhook = to.webhook.as_ref().map(|webhook| webhook.url.receiver());
     let options = SubscribeTo::interface(name)
@@ -48,8 +51,10 @@ pub(crate) fn options(to: &SendConfig, limits: &OutboundConfig, name: &str) -> S
     }
 }
 
-/// Yields the only interface once, or else the events of a subscription to the prefix. Each time that the cluster refuses
-/// that, as below feature level 8, it yields the interfaces that the prefix has now. Never ends.
+/// Returns an endless stream that tells a `[[send]]` which interfaces to deliver.
+///
+/// A single interface is yielded once. For a prefix, the stream yields the events of a prefix subscription. Whenever
+/// that subscription is refused, as below feature level 8, the stream yields a list of the matching interfaces instead.
 pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStream<'a, Found> {
     let Some(prefix) = to.prefix() else {
         let mut only = Listing::default();
@@ -60,7 +65,7 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
     let rounds = stream::iter([Duration::ZERO]).chain(stream::repeat(ASKED_EVERY));
     let events = rounds.then(move |pause| async move {
         sleep(pause).await;
-        // An older leader would count the subscription as a denied request.
+        // The level is checked first, because an older leader would count the subscription as a denied request.
         if let Ok(false) = shared.admin.has_level(PREFIX_LEVEL).await {
             let why = format!("the feature level is below {PREFIX_LEVEL}");
             return stream::iter([Err(why)]).boxed();
@@ -102,7 +107,7 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
                 Found::Listed(listing)
             }
             Err(error) => {
-                // A missing leader is reported elsewhere.
+                // Only a denial is recorded here. The gateway's health check reports a missing leader.
                 shared.denials.record(error.refusal(), ASKED_EVERY);
                 tracing::debug!(interfaces = to.interface, %error, "could not list the interfaces");
                 Found::Prefix(PrefixEvent::StandingBy(String::new()))
@@ -112,7 +117,8 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
     events.flatten().inspect(log).then(find).boxed()
 }
 
-/// The interfaces of a prefix that have the table's destination, each with the state of that.
+/// Lists the interfaces under `prefix` that have the destination of `to`, as pairs of interface name and destination
+/// state.
 async fn destinations(
     admin: &Admin,
     prefix: &str,
@@ -127,8 +133,8 @@ async fn destinations(
     Ok(found.collect())
 }
 
-/// Resumes the interfaces of a prefix that are suspended without having been sent anything. Each call names the turn that
-/// was read, so that it can't end a hold that began since.
+/// Resumes the destinations under a prefix that are suspended because their message could not be sent to the receiver.
+/// Each call carries the turn that was read, so that it cannot end a hold that has begun since.
 pub(super) async fn resume_suspended(admin: &Admin, to: &SendConfig) -> Result<(), CallError> {
     let Some(prefix) = to.prefix() else {
         return Ok(());
@@ -144,7 +150,7 @@ pub(super) async fn resume_suspended(admin: &Admin, to: &SendConfig) -> Result<(
             .resume_delivery(&name, &state.name, Some(state.turn))
             .await
         {
-            // It was resumed, answered or deleted meanwhile.
+            // A refusal means that the destination was resumed, answered or deleted in the meantime.
             Ok(_) | Err(CallError::Refused(_)) => Ok(()),
             Err(error) => Err(error),
         }

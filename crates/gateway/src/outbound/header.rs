@@ -1,4 +1,4 @@
-//! What the header of an outgoing message says about the replies to it.
+//! Derives from the MSH header of an outgoing message which replies to expect, and how to match them.
 
 use ordo_hl7::ack::{AckMode, Verdict, asks_commit, is_final};
 use ordo_hl7::message::Message;
@@ -9,63 +9,68 @@ use crate::config::{Await, Match, Replies, SendConfig};
 use crate::connection::WriteError;
 use crate::mllp::{END_OF_FRAME, START_OF_FRAME};
 
+/// The parts of an outgoing message's MSH that decide which replies are expected and how they are matched.
 #[derive(Clone, Debug)]
 pub(super) struct Header {
-    /// MSH-10.
+    /// The message's control id (MSH-10).
     pub(super) id: Box<[u8]>,
     /// The length of the first component of MSH-10.
     first_component_bytes: usize,
-    /// The hash of MSH-3 and MSH-4.
+    /// The hash of the sending application and facility (MSH-3 and MSH-4); 0 if both are blank.
     pub(super) sender: u32,
-    /// Set if it is itself a reply, and needs no answer.
+    /// Set if the outgoing message is itself an HL7 reply, such as an ACK, that the receiver need not answer. Such a
+    /// message is called a *forwarded reply*.
     pub(super) forwarded: Option<Forwarded>,
-    /// True for an ACK that waits only because its MSH-15 asks for a commit. Many senders leave `AL` there although their
-    /// receiver answers no ACKs.
+    /// True for an outgoing ACK that waits for a reply only because its MSH-15 asks for a commit. Many senders leave
+    /// `AL` there although their receiver answers no ACKs.
     pub(super) is_asking_ack: bool,
-    /// It asks for no reply that would settle it as accepted.
+    /// True if the message asks for no reply on success (MSH-15 is `NE` or `ER`), and no application reply is awaited
+    /// either.
     pub(super) is_unasked: bool,
-    /// True if a reply is expected in case of an error, so that silence says something about the receiver.
+    /// True if the receiver's silence implies acceptance: the message asks for a reply only on errors, or
+    /// `replies = "never"` is set.
     pub(super) expects_errors: bool,
-    /// It asks for a commit before any other reply.
+    /// True if MSH-15 asks for a commit (CA) on success, which then precedes any application reply.
     pub(super) asks_commit: bool,
     pub(super) commit: Commit,
     pub(super) follows: Follows,
 }
 
-/// The kinds of replies, of which a receiver may answer one and not the other.
+/// The kind of an outgoing message that is itself an HL7 reply. A receiver may answer one kind and not the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Forwarded {
     Ack,
-    /// Any other message with an MSA, such as an ORL.
+    /// Any message other than an ACK that has an MSA segment, such as an ORL.
     Response,
 }
 
-/// Effect of a CA.
+/// Whether a commit (CA) from the receiver completes the delivery of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Commit {
     Settles,
-    /// It settles the message unless an application reply follows shortly.
+    /// The CA completes the delivery, unless an application reply follows within `silence_ms` and decides instead.
     SettlesAlone,
-    /// It settles nothing, but the message is not sent again.
+    /// The gateway keeps waiting for the application reply after the CA, but does not send the message again.
     Waits,
 }
 
-/// Whether the message asks for an application reply.
+/// Whether an outgoing message asks for an application reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Follows {
     Never,
+    /// The message neither asks for an application reply on success nor rules one out, as with MSH-16 `ER`.
     Perhaps,
-    /// At least if all goes well.
+    /// The message asks for an application reply, at least on success.
     Requested,
 }
 
 impl Header {
-    /// MSH-10 as a receiver names it that cuts it at the first component separator.
+    /// Returns the first component of MSH-10, which some receivers echo instead of the whole control id.
     pub(super) fn first_component(&self) -> &[u8] {
         self.id[..self.first_component_bytes.min(self.id.len())].trim_ascii()
     }
 
-    /// Fails with the reason why the message cannot be sent.
+    /// Parses the header of an outgoing message. The error is the reason why the message cannot be sent over MLLP.
     pub(super) fn read(payload: &[u8], to: &SendConfig) -> Result<Self, String> {
         let unsendable = |error| format!("the message can't be sent over MLLP: {error}");
         let message = Message::read_in(payload, to.charset).map_err(unsendable)?;

@@ -1,7 +1,9 @@
-//! Replies to messages that are already settled, from any connection and from the listeners.
+//! Queues *late replies*: replies to messages whose delivery is already complete. They arrive on any outbound
+//! connection, or at a listener.
 //!
-//! A receiver may answer a day's backlog at once, far faster than the cluster stores it, or while there is no leader. So
-//! they wait in one queue, which has a bound in bytes. Acceptances are dropped first; their messages then become overdue.
+//! A receiver may answer a day's backlog at once, far faster than the cluster can store the replies, or while there is
+//! no leader. The replies therefore wait in one queue, which is bounded in bytes. Acceptances are dropped before
+//! rejections, and the cluster then reports those replies as overdue.
 
 mod matching;
 mod reporter;
@@ -21,27 +23,30 @@ use crate::backoff::Backoff;
 use crate::config::SendConfig;
 use crate::metrics::Metrics;
 
-/// Bytes of the replies that wait. Acceptances leave half of them free.
+/// Maximum total size of the queued late replies. Acceptances may fill only half, so that room remains for rejections.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
-/// Replies from listeners that wait for a sender. One that it misses leaves its message held.
+/// Capacity of the channel that broadcasts application replies from the listeners to the `[[send]]` tasks. If a lagging
+/// task misses a reply, the message that waits for that reply stays held.
 const BROADCAST_MAX: usize = 1_024;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Stands for the replier of a message that was withdrawn after it had been written.
+/// The special `replier_hash` that marks a message which an operator skipped or canceled after it had been written.
 pub(super) const WITHDRAWN: u32 = u32::MAX;
 
+/// A reply that has to be matched to its message through the cluster, with the evidence for that match.
 #[derive(Debug)]
 pub(super) struct LateReply {
     pub(super) reply: Reply,
-    /// `None` if it came to a listener.
+    /// The outbound connection on which the reply arrived; `None` if it arrived at a listener.
     pub(super) origin: Option<Origin>,
     pub(super) hint: Option<Hint>,
-    /// The listener had stored it before, so it may have been matched already.
+    /// True if the listener received the reply as a duplicate, so that an earlier copy may have been matched already.
     pub(super) is_resent: bool,
-    /// The sender of a message in flight that it may also mean.
+    /// The sender hash of a message in flight to which the reply may also refer.
     pub(super) rival: Option<u32>,
-    /// The first messages that were found for it, if that was long after it had come.
+    /// The first candidate messages found, if they appeared in the cluster only long after the reply arrived.
+    /// Candidates that appear even later are ignored.
     pub(super) latecomers: Option<Vec<AwaitingMessage>>,
 }
 
@@ -58,50 +63,51 @@ impl LateReply {
     }
 }
 
-/// The table of the connection on which a reply came, and the interface that has used it last.
+/// Where a late reply arrived: the `[[send]]` of the connection, and the interface that used the connection last.
 #[derive(Debug)]
 pub(super) struct Origin {
     pub(super) to: Arc<SendConfig>,
     pub(super) interface: Arc<str>,
 }
 
-/// A recent message of that connection which the reply may mean.
+/// The message to which a late reply probably refers, judging by the recent messages on the reply's connection.
 #[derive(Debug)]
 pub(super) struct Hint {
-    /// As the cluster has it once its acknowledgment is committed.
+    /// The message in the form in which the cluster lists it, once the gateway's acknowledgment is committed.
     pub(super) message: AwaitingMessage,
-    /// Its sender, if its first reply named that.
+    /// The hash of the message's sender, if the receiver's first reply to the message was addressed to that sender.
     pub(super) addressee: Option<u32>,
     pub(super) evidence: Evidence,
-    /// False if the reply would add nothing to its history.
+    /// False if the reply would add nothing to the message's history, for example because it repeats an earlier reply.
     pub(super) is_news: bool,
     pub(super) was_committed: bool,
-    /// An operator has skipped or canceled it before its reply.
+    /// True if an operator skipped or canceled the message before its reply arrived.
     pub(super) is_withdrawn: bool,
 }
 
-/// How strongly a connection ties a reply to one of its messages.
+/// The strength of the evidence that a late reply refers to a particular recent message on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
-    /// The reply names no message, and the connection has carried only this one.
+    /// The reply names no message, and the connection has carried only one.
     Certain,
-    /// No other message there has its control id, and lately no connection was lost and no reply has strayed.
+    /// No other recent message on the connection has the same control id, and replies are not expected on the wrong
+    /// connection: none has strayed lately, and no connection was lost.
     Unbroken,
-    /// The reply may also mean a message of another connection or sender.
+    /// The reply may also refer to a message of another connection or sender.
     Likely,
-    /// Another message there has its sender and its control id.
+    /// Another recent message on the connection has the same sender and control id.
     Twinned,
 }
 
 struct Queued {
     late: LateReply,
     lookups: u32,
-    /// A listener waits until this is dropped.
+    /// Set if a listener is waiting for this reply to be processed. Dropping the channel ends the wait.
     listener: Option<oneshot::Sender<()>>,
     _bytes: OwnedSemaphorePermit,
 }
 
-/// The queue's input. The [`Reporter`] ends once all clones are dropped.
+/// The handle through which late replies are queued. The [`Reporter`] ends once all clones are dropped.
 #[derive(Clone)]
 pub(crate) struct LateReplies {
     queue: mpsc::UnboundedSender<Queued>,
@@ -136,24 +142,26 @@ impl LateReplies {
         }
     }
 
-    /// Takes a message that a listener has stored, in case it is an application reply. Returns once the cluster has
-    /// what follows from it, so that the sender repeats a reply which is lost with this gateway.
+    /// Queues a message that a listener has stored, if the message is an application reply.
+    ///
+    /// Returns once the cluster has recorded the match, or the first lookups have found none. The listener acknowledges
+    /// the reply only then, so the receiver sends it again if this gateway fails in between.
     pub(crate) async fn offer(&self, payload: &[u8], charset: Option<Charset>, is_resent: bool) {
         let reply = match Reply::read(payload, charset) {
             Ok(reply) if reply.is_of_application() => reply,
             _ => return,
         };
-        // Mostly no sender listens.
+        // Sending fails if no `[[send]]` task is subscribed, which is harmless.
         let _ = self.at_listeners.send(reply.clone());
         let (listener, done) = oneshot::channel();
         let mut late = LateReply::new(reply);
         late.is_resent = is_resent;
         self.add(late, Some(listener));
-        // Nothing is ever sent on it.
+        // The channel carries no value: the reporter drops its end when the wait is over.
         let _ = done.await;
     }
 
-    /// The senders of the delivered messages that a reply from this address may mean.
+    /// Returns the sender hashes of the delivered messages that still await a reply from `address` and match `query`.
     pub(super) async fn rivals(&self, admin: &Admin, address: &str, query: ReplyQuery) -> Vec<u32> {
         let found = persistently(|| admin.find_awaited_replies(vec![query])).await;
         let tables = || self.tables.iter().filter(|table| table.address == address);
@@ -165,7 +173,8 @@ impl LateReplies {
     }
 }
 
-/// Calls until the cluster agrees, or refuses for a reason that does not pass by itself.
+/// Retries a call with backoff until it succeeds or is refused permanently. A quarantine counts as permanent, and a
+/// refusal of the credentials as transient.
 pub(super) async fn persistently<T, F: Future<Output = Result<T, CallError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, CallError> {

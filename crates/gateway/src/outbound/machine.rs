@@ -1,10 +1,11 @@
-//! The state machine of one `[[send]]`. It has no I/O and no clock: the driver sets the time, passes on what has happened,
-//! and takes the [outputs](Output).
+//! The state machine that makes all delivery decisions of one `[[send]]`. It has no I/O and no clock: the driver sets
+//! the time, passes events in, and carries out the [actions](SendAction).
 //!
-//! An input changes a row and marks it. [`Machine::advance`] then looks at the marked rows, and each derives from its state
-//! what to do and when to be looked at again. A look too many is therefore harmless.
+//! The state is a table of interfaces and a table of connections. An event changes a row and marks it.
+//! [`SendMachine::advance`] then examines the marked rows, and derives from the state of each what to do and when to
+//! examine it again. Spurious wakeups are therefore harmless.
 
-/// Logs an event of an interface, with its receiver and its current message.
+/// Logs an event with the interface's name, destination, receiver address and current sequence as fields.
 macro_rules! log {
     ($level:ident, $machine:expr, $id:expr, $($event:tt)+) => {
         tracing::$level!(
@@ -48,15 +49,15 @@ use super::late_replies::LateReply;
 use crate::config::{ConnectionUse, Connections, OutboundConfig, SendConfig};
 use crate::metrics::Metrics;
 
-/// Senders that are remembered for a receiver.
+/// Maximum number of distinct HL7 senders (hashes of MSH-3 and MSH-4) that are remembered for a receiver.
 const SENDERS_MAX: usize = 100_000;
 
-/// The index of a row, which can be reused once its subscription has ended.
+/// The index of a row in the table of interfaces. An index can be reused after the interface's subscription has ended.
 pub(super) type InterfaceId = usize;
-/// Never used twice.
+/// Identifies a connection. Ids increase, and are never reused.
 pub(super) type ConnectionId = u64;
 
-/// A message to deliver.
+/// A message to deliver, with the cluster's counters for the delivery. The driver keeps the payload.
 #[derive(Clone, Debug)]
 pub(super) struct Job {
     pub(super) position: Position,
@@ -74,47 +75,51 @@ impl Job {
     }
 }
 
+/// An action that the state machine asks its driver to carry out.
 #[derive(Debug)]
 pub(super) enum Output {
     Dial(ConnectionId, InterfaceId),
-    /// Write the interface's delivery, if it may still be begun.
+    /// Write the interface's current message to the connection, if the grant and any hold still allow that.
     Write(ConnectionId, InterfaceId),
     Close(ConnectionId),
-    /// Close it too, but still take the replies that cross the close.
+    /// Close the gateway's side of the connection, but keep reading replies that are still on their way.
     HalfClose(ConnectionId),
-    /// Acknowledge the delivery, with the code and text for its history.
+    /// Acknowledge the delivery to the cluster. The pair is the code and the text for the message's history.
     Accept(InterfaceId, (String, String), ReceiverReply),
     Answer(InterfaceId, Answer, Option<ReceiverReply>),
     /// Drop the delivery without an answer.
     Drop(InterfaceId),
-    /// The delivery takes too long, for this reason.
+    /// Tell the cluster that the delivery is delayed, with the reason to show in `ordo status`.
     Delay(InterfaceId, String),
-    /// The receiver has answered a held message after all.
+    /// End the interface's consumer hold, because the receiver has now replied to the held message.
     EndHold(InterfaceId),
-    /// The receiver is back before the end of some interfaces' pauses.
+    /// Resume the suspended interfaces, because the receiver is available again before their pauses have ended.
     Resume,
-    /// The interface's row is freed.
+    /// Drop the driver's handles for the interface, whose row has been freed.
     Forget(InterfaceId),
     Track(TrackRepliesRequest),
     Late(Box<LateReply>),
-    /// Ask the cluster which other messages a reply may mean. The number identifies the question.
+    /// Ask the cluster to which other messages an ambiguous reply may refer. The number identifies the lookup, so that
+    /// a stale result can be ignored.
     FindRivals(InterfaceId, u64, ReplyQuery),
 }
 
+/// Identifies a row in either of the machine's two tables.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Row {
     Interface(InterfaceId),
     Connection(ConnectionId),
 }
 
+/// The delivery state of one `[[send]]`: its interfaces, its connections, and what is known about the receiver.
 pub(super) struct Machine {
     to: Arc<SendConfig>,
     limits: OutboundConfig,
-    /// Most connections at once.
+    /// Maximum number of concurrent connections.
     capacity: usize,
     metrics: Metrics,
     pub(super) now: Instant,
-    /// A freed row takes only a pointer.
+    /// The table of interfaces. Rows are boxed, so that a vacant slot takes only the size of a pointer.
     interfaces: Slab<Box<Interface>>,
     rows: Rows,
     connections: BTreeMap<ConnectionId, Connection>,
@@ -122,24 +127,28 @@ pub(super) struct Machine {
     address: Arc<Address>,
     /// The interfaces that wait for any connection.
     queue: VecDeque<InterfaceId>,
+    /// The connections that can take a message, ordered by rank and then by the time at which they became free.
     free: BTreeSet<(Rank, Instant, ConnectionId)>,
-    /// The connections that are open, and neither spent nor stalled.
+    /// The open connections whose rank is `Working` or `Untried`, that is, on which no message has gone unanswered for
+    /// too long.
     healthy: BTreeSet<ConnectionId>,
     dialing: BTreeSet<ConnectionId>,
-    /// The connections that are half-closed, and read only for the reply to a withdrawn message. They take no capacity.
+    /// The half-closed connections that are kept only to read the reply to a skipped or canceled message. They do not
+    /// count toward `capacity`.
     parted: BTreeSet<ConnectionId>,
-    /// Set once a new connection has failed.
+    /// A temporary limit below `capacity`, which is set when a new connection fails.
     limit: Option<PoolLimit>,
-    /// The time since which some interface has always waited for a connection.
+    /// The start of the current period in which at least one interface has been waiting for a connection at all times.
     queued_since: Option<Instant>,
-    /// The interfaces that are this gateway's to deliver, as far as is known.
+    /// The interfaces whose grants this gateway holds, or held before the current reconnect to the leader.
     ours: BTreeSet<InterfaceId>,
     owns_prefix: bool,
-    /// The last number of a flight, a connection or a question.
+    /// The last serial number that was given to a flight, a connection or a lookup. All three share this counter.
     numbered: u64,
     is_stopping: bool,
     marked: VecDeque<Row>,
-    /// When rows are looked at again, by time and by row. A timer may outlast its row.
+    /// The wake-up time of each row, ordered by time; `wake_at` is the same data keyed by row. A timer may outlive its
+    /// row.
     timers: BTreeSet<(Instant, Row)>,
     wake_at: BTreeMap<Row, Instant>,
     pub(super) outputs: VecDeque<Output>,
@@ -183,7 +192,8 @@ impl Machine {
         }
     }
 
-    /// Does what follows from the inputs and the time. Returns when that has to be done again at the latest.
+    /// Examines all rows that are marked or whose timers have expired, and assigns connections to waiting interfaces.
+    /// Returns the time by which this must be called again, or `None` if only an event can cause more work.
     pub(super) fn advance(&mut self) -> Option<Instant> {
         while let Some(&(at, row)) = self.timers.first()
             && at <= self.now
@@ -214,7 +224,8 @@ impl Machine {
         dials.chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
-    /// Begins no further message, and closes each connection once nothing more is expected on it.
+    /// Begins a graceful stop: no further message is written, and each connection is closed once no reply is expected
+    /// on it.
     pub(super) fn stop(&mut self) {
         self.is_stopping = true;
         let interfaces = self.interfaces.iter().map(|(id, _)| Row::Interface(id));
@@ -226,7 +237,7 @@ impl Machine {
         self.is_stopping && self.connections.is_empty()
     }
 
-    /// The number of connections that take capacity.
+    /// Returns the number of connections that count toward `capacity`.
     fn pool_size(&self) -> usize {
         self.connections.len() - self.parted.len()
     }
@@ -247,9 +258,11 @@ impl Machine {
         self.marked.push_back(row);
     }
 
-    /// Returns true if a time has come, and otherwise has the row looked at then.
+    /// Returns true if the time `at` has been reached. Otherwise schedules `row` to be examined again no later than
+    /// `at`.
     fn reach_or_wake_at(&mut self, at: Instant, row: Row) -> bool {
-        // An earlier timer stays, so that a steady flow of messages sets none.
+        // An earlier timer is left in place, so that a steady flow of messages does not set a new timer for each
+        // message.
         if at > self.now && self.wake_at.get(&row).is_none_or(|earlier| at < *earlier) {
             if let Some(later) = self.wake_at.insert(row, at) {
                 self.timers.remove(&(later, row));
@@ -259,7 +272,7 @@ impl Machine {
         at <= self.now
     }
 
-    /// The row of a connection, which lasts until its socket has ended.
+    /// Returns the row of a connection, which exists until the socket task reports its end.
     fn connection(&mut self, id: ConnectionId) -> &mut Connection {
         self.connections.get_mut(&id).expect("its socket is open")
     }

@@ -1,4 +1,5 @@
-//! A receiver's reply, and how it names its message. The cluster stores the hashes, so they must never change.
+//! Parses a receiver's reply, and compares and hashes the ids by which a reply refers to its message. The cluster
+//! stores the hashes, so their computation must never change.
 
 use bytes::Bytes;
 use ordo_client::ReceiverReply;
@@ -10,21 +11,22 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::header::Header;
 use crate::config::{Match, OnReply, SendConfig};
 
-/// Characters of MSH-10 kept by receivers whose field has the length of versions before 2.7.
+/// The length of MSH-10 in HL7 versions before 2.7, to which some receivers truncate the control id.
 const CUT_CHARACTERS: usize = 20;
-/// Bytes of a reply that the protocol allows.
+/// Maximum number of bytes of a receiver's reply that the cluster stores.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 pub(super) const LENIENT: &str = "match = \"lenient\" would accept it";
 
 #[derive(Clone, Debug)]
 pub(super) struct Reply {
-    /// The text of an acceptance includes its remark.
+    /// The parsed acknowledgment. For an acceptance, the `remark` has been appended to the `text`.
     pub(super) ack: ReceivedAck,
     pub(super) is_lower_case: bool,
-    /// The hashes of MSH-5 and MSH-6, and of MSH-3 and MSH-4.
+    /// The hash of the application and facility to which the reply is addressed (MSH-5 and MSH-6); 0 if both are blank.
     pub(super) addressee: u32,
+    /// The hash of the application and facility that sent the reply (MSH-3 and MSH-4); 0 if both are blank.
     pub(super) replier: u32,
-    /// Empty for a plain acceptance.
+    /// The raw reply, truncated to `REPLY_BYTES_MAX`; empty for an acceptance without any text or remark.
     pub(super) body: Bytes,
     body_bytes: u32,
 }
@@ -76,13 +78,14 @@ impl Reply {
         self.ack.code == AckCode::CommitAccept && !self.ack.refuses_order
     }
 
-    /// Returns true for an AA or CA that refuses no order. Only those show a receiver's habits.
+    /// Returns true for an AA or CA that refuses no order. The gateway learns a receiver's reply behavior only from
+    /// such replies.
     pub(super) fn is_plain_acceptance(&self) -> bool {
         !self.ack.is_rejection()
     }
 
     pub(super) fn verdict(&self, to: &SendConfig) -> Verdict {
-        // After a CE, the receiver has not stored the message.
+        // `accept_warnings` applies only to AE, because after a CE the receiver has not stored the message.
         let is_warning = self.ack.code == AckCode::ApplicationError && self.ack.has_only_warnings;
         if is_warning && to.on_ae == Some(OnReply::AcceptWarnings) {
             Verdict::Accept
@@ -91,12 +94,14 @@ impl Reply {
         }
     }
 
-    /// Returns true if it refuses the message, or an order in it.
+    /// Returns true if the reply refuses the message or an order in it, taking `on_ae = "accept_warnings"` into
+    /// account.
     pub(super) fn is_rejection(&self, to: &SendConfig) -> bool {
         self.ack.refuses_order || self.verdict(to) != Verdict::Accept
     }
 
-    /// The form in which the cluster keeps it. There, a bare AE always means a rejection.
+    /// Converts the reply to the form that the cluster stores. An accepted AE gets the code `AE (warnings)`, because
+    /// the cluster treats a bare AE as a rejection.
     pub(super) fn to_proto(&self, to: &SendConfig) -> ReceiverReply {
         let code = self.ack.code;
         ReceiverReply {
@@ -111,7 +116,8 @@ impl Reply {
         }
     }
 
-    /// It has the receiver's own words, so it is not for logs.
+    /// Describes the reply in a sentence. The sentence quotes the receiver's text, which may contain patient data, so
+    /// it must not be logged.
     pub(super) fn sentence(&self) -> String {
         let ReceivedAck { code, text, .. } = &self.ack;
         if text.is_empty() {
@@ -122,7 +128,7 @@ impl Reply {
     }
 }
 
-/// Identifies an application and its facility; 0 if both are blank.
+/// Hashes an HL7 application and its facility. The result is 0 if and only if both are blank.
 pub(super) fn party_hash(application: &[u8], facility: &[u8]) -> u32 {
     if is_blank(application) && is_blank(facility) {
         return 0;
@@ -134,7 +140,8 @@ pub(super) fn id_hash(id: &[u8]) -> u64 {
     xxh3_64(id.trim_ascii())
 }
 
-/// The part of a control id that a reply is sure to have.
+/// Returns the part of a control id that even a truncating receiver echoes: the whole id for strict matching, and
+/// otherwise the first 20 bytes without surrounding blanks.
 pub(super) fn significant(id: &[u8], matching: Match) -> &[u8] {
     if matching == Match::Strict {
         return id;
@@ -143,8 +150,8 @@ pub(super) fn significant(id: &[u8], matching: Match) -> &[u8] {
     id[..id.len().min(CUT_CHARACTERS)].trim_ascii()
 }
 
-/// Returns true if MSA-2 is this MSH-10 apart from blanks around it, or its beginning: 20 characters, or 20 bytes if
-/// the receiver counts those.
+/// Returns true if a reply's MSA-2 equals the control id apart from surrounding blanks, or equals the id truncated to
+/// 20 characters or 20 bytes.
 pub(super) fn is_alike(msa_2: &[u8], id: &[u8]) -> bool {
     let msa_2 = msa_2.trim_ascii();
     let id = id.trim_ascii();
@@ -157,7 +164,7 @@ pub(super) fn is_alike(msa_2: &[u8], id: &[u8]) -> bool {
         || characters.is_some_and(|(bytes, _)| is_cut_at(bytes))
 }
 
-/// Explains why a reply with this MSA-2 was not taken for the message with this header, and which setting would take it.
+/// Explains why a reply was not matched to the message with this header, and which `match` setting would accept it.
 pub(super) fn mismatch(reply: &Reply, header: &Header, matching: Match) -> String {
     let id = &header.id[..];
     let msa_2 = &reply.ack.control_id[..];

@@ -1,4 +1,4 @@
-//! Pauses before a subscription that the cluster ended is tried again.
+//! The backoff before subscribing again after the cluster has ended a subscription.
 
 use std::time::Duration;
 
@@ -7,17 +7,18 @@ use ordo_client::ConsumeError;
 use crate::backoff::Backoff;
 use crate::denials::Denials;
 
-/// Shortest and longest pause before a subscription that the cluster ended is tried again.
+/// The first pause before subscribing again after the cluster has ended a subscription. The pause doubles up to
+/// `RESUBSCRIBE_MAX`.
 const RESUBSCRIBE_MIN: Duration = Duration::from_secs(1);
 const RESUBSCRIBE_MAX: Duration = Duration::from_secs(30);
 /// Pause before a subscription is tried again after a refusal of the gateway's credentials or role.
 pub(crate) const RESUBSCRIBE_DENIED: Duration = Duration::from_secs(5);
 
-/// The failures of one destination's subscriptions.
+/// Computes the backoff, and limits the logging, for the failed subscriptions of one destination.
 pub(crate) struct Resubscribe {
     denials: Denials,
     pauses: Backoff,
-    /// The last error, which is logged once and not with each try.
+    /// The last error that was logged, so that the same error is not logged again on each retry.
     logged: Option<String>,
 }
 
@@ -30,7 +31,8 @@ impl Resubscribe {
         }
     }
 
-    /// Reports the end of a subscription, which may have `delivered` something, and returns the pause before the next.
+    /// Logs the error that ended a subscription, and returns the pause before subscribing again. `delivered` is true if
+    /// the subscription delivered a message, which resets the backoff.
     pub(crate) fn pause(
         &mut self,
         interface: &str,

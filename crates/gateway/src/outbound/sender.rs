@@ -1,4 +1,4 @@
-//! The driver of one `[[send]]`: feeds its machine, and carries out what that decides.
+//! The driver of one MLLP `[[send]]`: feeds events to the state machine, and carries out the machine's decisions.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -28,12 +28,12 @@ use crate::config::{Await, OutboundConfig, SendConfig};
 use crate::denials::Denials;
 use crate::metrics::{Direction, Metrics, Waiting};
 
-/// Events of sockets that wait for the driver. Beyond that, the sockets wait.
+/// Capacity of the channel from the socket tasks to the driver. The socket tasks wait while the channel is full.
 const EVENTS_MAX: usize = 256;
-/// Calls to the cluster at once.
+/// Maximum number of concurrent calls to the cluster for one `[[send]]`.
 const CALLS_MAX: usize = 32;
 
-/// What the senders of a gateway have in common.
+/// The handles and settings that all `[[send]]` tasks of a gateway share.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) consumer: Arc<Consumer>,
@@ -65,14 +65,14 @@ struct Driver<'a> {
     call_permits: &'a Semaphore,
 }
 
-/// The handles of a socket, which is closed when they are dropped.
+/// The driver's handles to a socket task. Dropping them closes the socket.
 struct Link {
-    /// `None` once the socket is to be half-closed.
+    /// The channel for messages to write. Setting this to `None` half-closes the socket.
     writes: Option<mpsc::UnboundedSender<Arc<Delivery>>>,
     _close: DropGuard,
 }
 
-/// The handles that belong to a row of the machine's interfaces.
+/// The driver's I/O state for one of the state machine's interfaces, such as the delivery that is being worked on.
 struct Source {
     name: Arc<str>,
     resubscribe: Resubscribe,
@@ -82,13 +82,15 @@ struct Source {
     waiting: Option<Waiting>,
 }
 
-/// The answer to an [`Output::FindRivals`].
+/// The result of a [`SendAction::FindRivals`]: the interface, the number of the lookup, and the sender hashes of the
+/// other candidate messages.
 type Rivals = (InterfaceId, u64, Vec<u32>);
 type Called = Result<(), ordo_client::CallError>;
 type Subscribed = (InterfaceId, Option<Result<RelayEvent, ConsumeError>>);
 
 impl Sender {
-    /// Delivers until it is stopped. The grants last until all connections are closed, so that no other gateway overtakes.
+    /// Delivers messages until the gateway stops. The grants are held until all connections are closed, so that another
+    /// gateway's messages cannot overtake.
     pub(crate) async fn run(self: Arc<Self>) {
         let shared = &self.shared;
         let (events, mut socket_events) = mpsc::channel(EVENTS_MAX);
@@ -120,12 +122,14 @@ impl Sender {
         let mut timer = pin!(sleep_until(Instant::now()).fuse());
         let mut timer_at = None;
         while !driver.machine.has_stopped() {
-            // The order is random, so that neither the receiver nor the cluster can starve the other.
+            // `select!` polls its branches in random order, so that neither the receiver nor the cluster can starve the
+            // other.
             tokio::select! {
                 Some((id, event)) = socket_events.recv() => driver.on_socket(id, event),
                 Some((id, event)) = subscriptions.next() => {
                     if habits.has_changed().unwrap_or(false) {
-                        // The machine writes to the channel, so it must not be borrowed any more.
+                        // The value is copied out first, because `learn` writes to this channel and would deadlock with
+                        // a live borrow.
                         let learned = *habits.borrow_and_update();
                         driver.machine().learn(learned);
                     }
@@ -142,7 +146,8 @@ impl Sender {
                 },
                 () = &mut timer => {
                     timer_at = None;
-                    // What has arrived during a stall of this process has come in time.
+                    // The socket tasks run first, so that a reply that arrived while this process was stalled does not
+                    // count as a timeout.
                     tokio::task::yield_now().await;
                 }
                 () = &mut lapsed => {
@@ -166,7 +171,7 @@ impl Sender {
         }
     }
 
-    /// The events of a subscription by name that begins after a pause.
+    /// Subscribes to the interface `name` after `pause`, and returns the subscription's events.
     fn subscribe(&self, id: InterfaceId, name: &str, pause: Duration) -> BoxStream<'_, Subscribed> {
         let to = options(&self.to, &self.shared.limits, name);
         let subscribed = async move {
@@ -179,7 +184,7 @@ impl Sender {
     }
 }
 
-/// The events of a subscription, of which the last is an error or `None`.
+/// Turns a subscription into a stream of events tagged with `id`. The last item carries an error or `None`.
 fn events_of(id: InterfaceId, subscription: Subscription) -> BoxStream<'static, Subscribed> {
     let next = move |subscription: Option<Subscription>| async move {
         let mut subscription = subscription?;
@@ -200,7 +205,8 @@ impl<'a> Driver<'a> {
         self.sources.get_mut(&id).expect("each row has its source")
     }
 
-    /// Returns the new subscriptions.
+    /// Handles newly discovered interfaces or a change in the ownership of the prefix, and returns any new
+    /// subscriptions.
     fn on_found(&mut self, found: Found) -> Vec<BoxStream<'a, Subscribed>> {
         match found {
             Found::Listed(listing) => {
@@ -225,7 +231,7 @@ impl<'a> Driver<'a> {
         Vec::new()
     }
 
-    /// Returns the row of an interface, unless it has a subscription.
+    /// Returns the row for a new subscription to an interface, or `None` if the interface is already subscribed to.
     fn add(&mut self, name: &str) -> Option<InterfaceId> {
         let name = name.into();
         let id = self.machine().add(&name)?;
@@ -241,7 +247,8 @@ impl<'a> Driver<'a> {
         Some(id)
     }
 
-    /// Returns the pause after which a subscription that has ended is to begin again.
+    /// Handles an event of an interface's subscription. If the subscription has failed and must be renewed, returns the
+    /// pause before that.
     fn on_subscription(
         &mut self,
         id: InterfaceId,
@@ -257,10 +264,11 @@ impl<'a> Driver<'a> {
                 let has_delivered = std::mem::take(&mut source.has_delivered);
                 let resubscribe = &mut source.resubscribe;
                 let pause = resubscribe.pause(&source.name, &to.destination, &error, has_delivered);
-                // One of a prefix is offered or listed again if it still exists.
+                // A subscription under a prefix is not renewed here, because an interface that still exists is offered
+                // or listed again.
                 return to.prefix().is_none().then_some(pause);
             }
-            // A closed consumer ends all subscriptions, whose messages may still be under way.
+            // At shutdown the consumer ends all subscriptions, but their messages in flight must be allowed to finish.
             None if self.sender.shared.stop.is_cancelled() => {}
             None => self.machine().rest(id),
         }
@@ -333,7 +341,7 @@ impl<'a> Driver<'a> {
                     }) = self.links.get(&id)
                         && let Some(delivery) = self.sources[&interface].delivery.clone()
                     {
-                        // A socket that has ended reports that itself.
+                        // Sending fails only if the socket task has ended, which that task reports with an event.
                         let _ = writes.send(delivery);
                     }
                 }
@@ -347,7 +355,8 @@ impl<'a> Driver<'a> {
                 Output::Drop(id) => drop(self.source(id).finish()),
                 Output::Accept(id, (code, text), reply) => match self.source(id).finish() {
                     Some(done) if !reply.code.is_empty() => done.ack_with_reply(text, reply),
-                    // Without a code of its own, the reply leaves that to an earlier attempt in place.
+                    // The code goes only into the note. A reply without a code does not replace the stored reply of an
+                    // earlier attempt.
                     Some(done) if !code.is_empty() || reply != ReceiverReply::default() => {
                         done.ack_noting(&code, reply)
                     }
@@ -402,7 +411,7 @@ impl<'a> Driver<'a> {
 
     fn dial(&mut self, id: ConnectionId, interface: InterfaceId) {
         let to = &self.sender.to;
-        // The machine has one write at a time on a connection.
+        // The channel can be unbounded, because the machine has at most one write outstanding on a connection.
         let (writes, written) = mpsc::unbounded_channel();
         let close = CancellationToken::new();
         let label = match to.connections.pool_size() {
@@ -430,13 +439,14 @@ impl Source {
         self.delivery.take()
     }
 
-    /// Gives an answer other than an acknowledgment.
+    /// Gives the cluster an answer other than an acknowledgment, such as a retry or a rejection.
     fn interrupt(&mut self, given: Answer, reply: Option<ReceiverReply>) {
         let Some(delivery) = self.delivery.take() else {
             return;
         };
         match (&given, &self.waiting) {
-            // If it does not come again by then, another gateway has it.
+            // The metrics stop counting the message as waiting unless the redelivery comes in time. Otherwise another
+            // gateway has probably taken over.
             (Answer::Retry { after, .. } | Answer::Unavailable { after, .. }, Some(waiting)) => {
                 waiting.ends_after(comes_again_within(&delivery, *after))
             }
@@ -448,7 +458,8 @@ impl Source {
     }
 }
 
-/// Gives an answer to the cluster.
+/// Sends the answer for a delivery to the cluster. A failure is only logged, because the message is then delivered
+/// again.
 pub(crate) fn answer(delivery: &Delivery, answer: Answer, reply: Option<ReceiverReply>) {
     let answered = match reply {
         Some(reply) => delivery.answer_with(answer, reply),

@@ -1,4 +1,5 @@
-//! The task of one connection. It frames bytes, and checks the grant directly before a write.
+//! The task that owns one connection to a receiver. It reads and writes MLLP frames, and checks the grant directly
+//! before each write.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -21,11 +22,13 @@ use crate::connection::{Connection, ReadError, WriteError};
 use crate::metrics::Direction;
 use crate::mllp::{FrameError, PAYLOAD_BYTES_MAX};
 
-/// Time limit for a reply that has begun: in effect none, since the machine has its own.
+/// The timeout for reading the rest of a frame: in effect none, because the state machine has its own timeouts.
 const UNBOUNDED: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Frames that are read before a write. A receiver that has sent more is talking to itself.
+/// Maximum number of pending frames that are read before a write. A receiver that sends more is flooding the connection
+/// with unsolicited data.
 const AHEAD_MAX: usize = 100_000;
-/// Time in which a reset comes if a message has crossed the end of the connection, or a reply that has crossed it.
+/// The assumed maximum round-trip time. After one side closes, this is how long the gateway waits for a reset or a
+/// reply that crossed the close.
 pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 const UNSOLICITED: &str = "the receiver keeps sending unsolicited data";
 const UNREAD: &str = "the receiver closed the connection without reading the message";
@@ -35,19 +38,22 @@ type Writes = mpsc::UnboundedReceiver<Arc<Delivery>>;
 
 pub(super) enum Event {
     Connected,
-    /// False if the delivery may not be begun.
+    /// The result of a write request: true if the message was written, and false if the grant or a hold forbade the
+    /// write.
     Wrote(bool),
     /// The receiver's TCP has acknowledged all messages that were written.
     Transmitted,
     Received(Bytes),
-    /// Why some bytes are no frame.
+    /// The receiver sent bytes that are not a valid MLLP frame, for the given reason.
     Unframed(String),
-    /// Always the last event. If only a part of a message was written, it has the frames that arrived meanwhile.
+    /// The connection has ended; always the last event. The second member is set if a message was only partly written,
+    /// and holds the frames that arrived during that write.
     Ended(End, Option<Vec<Bytes>>),
 }
 
+/// How a connection to a receiver ended.
 pub(super) enum End {
-    /// The receiver has read everything and closed the connection, or the machine has closed it.
+    /// The receiver has read everything and closed the connection, or the gateway has closed it.
     Closed,
     /// The receiver has refused the TLS handshake, and so has read nothing.
     Refused(String),
@@ -63,21 +69,23 @@ pub(super) struct Socket {
     pub(super) close: CancellationToken,
 }
 
-/// A socket that is connected.
+/// The state of an established connection to a receiver.
 struct Session<'a> {
     socket: &'a Socket,
     limits: &'a OutboundConfig,
     connection: Connection<Box<dyn Io>>,
     transit: Transit,
     has_received: bool,
-    /// Nothing was received since the last write.
+    /// True if nothing has been received since the last write.
     is_unanswered: bool,
     interrupted: Option<Vec<Bytes>>,
 }
 
 impl Socket {
-    /// `label` names the connection in metrics. The driver drops its end of `writes` to close the connection, and also
-    /// cancels `close` unless late replies may be on their way.
+    /// Connects, and serves the connection until it ends. `label` names the connection in metrics.
+    ///
+    /// The driver closes the connection by dropping its end of `writes` and canceling `close`. If only `writes` is
+    /// dropped, the connection is half-closed, and replies are read until `close` is canceled.
     pub(super) async fn run(self, label: Arc<str>, mut writes: Writes) {
         let Sender { tcp, shared, .. } = &*self.sender;
         let dialed = match self.close.run_until_cancelled(Box::pin(tcp.dial())).await {
@@ -112,7 +120,7 @@ impl Socket {
     }
 
     async fn tell(&self, event: Event) {
-        // Without a driver, `writes` ends too.
+        // Sending fails only if the driver is gone. Then `writes` is closed too, which ends this task.
         let _ = self.events.send((self.id, event)).await;
     }
 }
@@ -132,7 +140,9 @@ impl Session<'_> {
         }
     }
 
-    /// Closes the socket. If a message is partly written or unacknowledged, that resets the connection.
+    /// Closes the socket. If a message is partly written or not acknowledged by TCP, the connection is reset, so that
+    /// the message cannot arrive late. Otherwise, with `is_half_closed`, replies are still read until the driver
+    /// cancels the task.
     async fn close(mut self, is_written: bool, is_half_closed: bool) {
         if !is_written || self.transit.check(self.limits.ack) != TransitState::Acknowledged {
             return;
@@ -170,9 +180,10 @@ impl Session<'_> {
         self.connection.read(pending(), UNBOUNDED).await
     }
 
-    /// Reads what has arrived, so that it is not taken for the reply to the next message, and so that an end is noticed.
+    /// Reads everything that has already arrived, before a write. This keeps an old frame from being mistaken for the
+    /// reply to the next message, and notices a closed connection.
     async fn catch_up(&mut self) -> Result<(), End> {
-        // Lets the runtime notice what has arrived.
+        // Yielding lets the runtime poll the socket for readiness.
         tokio::task::yield_now().await;
         for _ in 0..AHEAD_MAX {
             let read = match tokio::task::unconstrained(self.read()).now_or_never() {
@@ -208,7 +219,8 @@ impl Session<'_> {
         self.check_transit().await
     }
 
-    /// The receiver may have rejected the message or refused the handshake before it stopped reading.
+    /// Determines how the connection ended after a failed write. Reads what the receiver sent before it stopped
+    /// reading, which may be a rejection of the message or a refusal of the TLS handshake.
     async fn end_of_write(&mut self, error: &WriteError) -> End {
         self.interrupted = Some(Vec::new());
         for _ in 0..AHEAD_MAX {
@@ -232,7 +244,8 @@ impl Session<'_> {
                 Event::Unframed(describe(&error))
             }
             Err(error) => {
-                // TLS 1.3 reports a refusal only at the first read. These two causes can also occur later.
+                // TLS 1.3 reports a refused handshake only at the first read. `Other` and `Plaintext` are excluded,
+                // because they can also occur after the receiver has read a message.
                 if let ReadError::Io(error) = &error
                     && !self.has_received
                     && let Some(refusal) = HandshakeError::within(error)
@@ -250,7 +263,8 @@ impl Session<'_> {
         self.check_transit().await
     }
 
-    /// Finds out whether a receiver that has ended its side had read the last message.
+    /// Determines how the connection ended after the receiver closed its side. The close is clean only if the receiver
+    /// has read the last message, which a reset or missing TCP acknowledgment disproves.
     async fn end_by_receiver(&mut self) -> End {
         if self.is_unanswered {
             sleep(ROUND_TRIP_MAX.min(self.limits.silence / 2)).await;

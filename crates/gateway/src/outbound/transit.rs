@@ -1,8 +1,9 @@
-//! Follows the bytes of a connection from their write until the receiver's TCP has acknowledged them.
+//! Tracks the bytes written to a connection until the receiver's TCP has acknowledged them.
 //!
-//! Meanwhile, closing the socket discards them. After an orderly close the kernel would keep retransmitting, and the
-//! message could arrive after its repeat and after later messages. Once all bytes are acknowledged the close is orderly
-//! again, because a reset can make the receiver's system drop messages that its application has yet to read.
+//! While bytes are unacknowledged, closing the socket discards them with a reset. After an orderly close the kernel
+//! would keep retransmitting, and the message could arrive after its repeat and after later messages. Once all bytes
+//! are acknowledged the close is orderly again, because a reset can make the receiver's system drop messages that its
+//! application has yet to read.
 
 use std::future::pending;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::seams::{TcpControl, Transmission};
 
-/// The kernel sends no notice of an acknowledgment, so it is asked after a quarter of the time since the write, within
-/// these limits.
+/// The kernel does not signal TCP acknowledgments, so the gateway polls for them. The interval is a quarter of the time
+/// since the write, clamped between this and `CHECK_AFTER_MAX`.
 const CHECK_AFTER_MIN: Duration = Duration::from_millis(5);
 const CHECK_AFTER_MAX: Duration = Duration::from_millis(250);
 
@@ -24,16 +25,16 @@ pub(super) struct Transit {
 struct Unacknowledged {
     written_at: Instant,
     check_at: Instant,
-    /// The first of the consecutive checks that found the last segment unanswered.
+    /// The time of the first of the consecutive checks that found the last TCP segment unanswered.
     unanswered_since: Option<Instant>,
 }
 
-/// The result of a check.
+/// Whether the receiver's TCP has acknowledged the written bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TransitState {
     Acknowledged,
     Pending,
-    /// Retransmissions have gone unanswered for the time limit.
+    /// The connection is presumed dead, because TCP retransmissions have gone unanswered for too long.
     Dead,
 }
 
@@ -45,7 +46,8 @@ impl Transit {
         }
     }
 
-    /// Must be called before the first byte of a message is written.
+    /// Starts tracking a write, and makes a close discard unacknowledged bytes. Must be called before the first byte of
+    /// a message is written.
     pub(super) fn begin(&mut self) {
         self.control.discard_on_close(true);
         let now = Instant::now();
@@ -57,7 +59,7 @@ impl Transit {
         });
     }
 
-    /// Returns true unless a check has found all bytes acknowledged.
+    /// Returns true if a write has begun and no check has found all its bytes acknowledged yet.
     pub(super) fn is_pending(&self) -> bool {
         self.unacknowledged.is_some()
     }
@@ -66,7 +68,7 @@ impl Transit {
         self.control.is_reset()
     }
 
-    /// Returns when the next check is due, which is never while all bytes are acknowledged.
+    /// Waits until the next check is due. Never completes while all bytes are acknowledged.
     pub(super) async fn check_due(&self) {
         match &self.unacknowledged {
             Some(unacknowledged) => sleep_until(unacknowledged.check_at).await,
@@ -74,7 +76,8 @@ impl Transit {
         }
     }
 
-    /// Asks the kernel. It must not be called while a message is only partly written.
+    /// Asks the kernel whether the written bytes are acknowledged. The connection counts as dead once retransmissions
+    /// have gone unanswered for `limit`. Must not be called while a message is only partly written.
     pub(super) fn check(&mut self, limit: Duration) -> TransitState {
         let Some(unacknowledged) = &mut self.unacknowledged else {
             return TransitState::Acknowledged;
@@ -90,7 +93,8 @@ impl Transit {
             }
             Transmission::Pending => unacknowledged.unanswered_since = None,
             Transmission::Unanswered(silence) => {
-                // The silence alone would also count the time for which the connection was idle before the write.
+                // The kernel's `silence` alone would also include the time for which the connection was idle before the
+                // write.
                 let since = *unacknowledged.unanswered_since.get_or_insert(now);
                 if silence.min(now - since) >= limit {
                     return TransitState::Dead;

@@ -1,4 +1,5 @@
-//! The body in which a multipart order is posted, and the response bodies that are no payload.
+//! Builds request bodies, and recognizes response bodies that must not become a payload: placeholders and truncated
+//! JSON.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -10,10 +11,11 @@ use serde_json::json;
 
 use super::headers::set;
 
-/// What web frameworks send with status 200 when a handler sets no body.
+/// The placeholder bodies that web frameworks send with status 200 when a handler sets no body.
 const DEFAULT_BODIES: [&str; 5] = ["", "OK", "\"OK\"", "null", "\"\""];
 
-/// The body for a payload. For a multipart order, it also corrects the content type in `map`.
+/// Returns the request body for a payload. A multipart order is converted to JSON if `orders_as_json` is set, and the
+/// content type in `map` is corrected to match. Other payloads are unchanged.
 pub(super) fn of_payload(payload: Bytes, map: &mut HeaderMap, orders_as_json: bool) -> Bytes {
     let Some(items) = items_in(&payload).filter(|items| !items.is_empty()) else {
         return payload;
@@ -57,14 +59,14 @@ pub(super) fn has_no_length(map: &HeaderMap) -> bool {
     !map.contains_key(CONTENT_LENGTH) && !map.contains_key(TRANSFER_ENCODING)
 }
 
-/// Returns true if a body ends within a JSON document, which may be the last of several.
+/// Returns true if a body ends in the middle of a JSON document, which may be the last of several.
 pub(super) fn is_cut_json(body: &[u8]) -> bool {
     let text = body
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(body)
         .trim_ascii();
     let mut documents = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
-    // A number that is cut, such as `1.`, is an error of syntax.
+    // The parser reports a truncated number, such as `1.`, as a syntax error and not as an unexpected end.
     let ends_in_number = matches!(text.last(), Some(b'.' | b'-' | b'+' | b'e' | b'E'));
     let is_at_end = |error: serde_json::Error| {
         error.is_eof() || ends_in_number && is_cut_json(&[text, b"0"].concat())

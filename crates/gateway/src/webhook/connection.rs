@@ -1,7 +1,7 @@
 //! One HTTP/1.1 connection to an endpoint.
 //!
-//! It has no task of its own, unlike those of a pooling client. Dropping a request therefore closes the socket at
-//! once, which the grant's deadline needs, and no request is repeated without the cluster counting it.
+//! Unlike the connections of a pooling client, this one has no background task. Dropping a request therefore closes the
+//! socket at once, as is required when the grant expires, and no request is repeated without the cluster counting it.
 
 use std::error::Error;
 use std::time::Duration;
@@ -18,19 +18,21 @@ use tokio::time::{Instant, timeout};
 
 use crate::seams::{Dialed, TcpControl};
 
-/// An older idle connection is not used: a firewall may have dropped it silently.
+/// A connection that has been idle for longer than this is not reused, because a firewall may have dropped it silently.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Limit for a response's status line and headers.
 const HEAD_BYTES_MAX: usize = 128 << 10;
-/// Limits for reading a body that nothing depends on: it is only kept as a reply, and frees the connection.
+/// Maximum size of a response body that is not needed. Such a body is read only to store it as the reply and to reuse
+/// the connection.
 const DISCARD_BYTES_MAX: usize = 64 << 10;
+/// Timeout for reading a response body that is not needed.
 const DISCARD_WITHIN: Duration = Duration::from_millis(100);
 
 type Driver = http1::Connection<TokioIo<Box<dyn Io>>, Full<Bytes>>;
 
 pub(super) struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
-    /// Does the I/O while it is polled; `None` once the connection has ended.
+    /// The hyper future that performs the connection's I/O while it is polled; `None` once the connection has ended.
     driver: Option<Box<Driver>>,
     control: Box<dyn TcpControl>,
     used_at: Instant,
@@ -58,14 +60,15 @@ impl Connection {
 
     /// Returns true if an idle connection can take another request.
     pub(super) fn is_usable(&mut self) -> bool {
-        // Polling notices that the endpoint has closed it.
+        // Polling the driver once detects whether the endpoint has closed the connection.
         self.driver
             .take_if(|driver| driver.now_or_never().is_some());
         self.driver.is_some() && self.sender.is_ready() && self.used_at.elapsed() < IDLE_MAX
     }
 
     pub(super) async fn send(&mut self, request: Request<Full<Bytes>>) -> hyper::Result<Head> {
-        // The kernel would otherwise go on retransmitting an abandoned request, which could arrive after later ones.
+        // Until the response arrives, a close discards unacknowledged bytes. The kernel would otherwise keep
+        // retransmitting an abandoned request, which could arrive after later ones.
         self.control.discard_on_close(true);
         let response = self.sender.send_request(request);
         let (head, body) = self.drive(response).await?.into_parts();
@@ -78,7 +81,7 @@ impl Connection {
         })
     }
 
-    /// Reads a body; `None` if it has more than `bytes_max`.
+    /// Reads a response body; `None` if the body is larger than `bytes_max`.
     pub(super) async fn read(
         &mut self,
         mut body: Incoming,
@@ -95,7 +98,8 @@ impl Connection {
         Ok(Some(bytes.freeze()))
     }
 
-    /// Skips a body and returns its length; `None` if it is large or slow, and the connection must be closed instead.
+    /// Reads and returns a response body that is not needed, so that the connection can be reused. Returns `None` if
+    /// the body is too large, too slow or broken; the connection must then be closed.
     pub(super) async fn discard(&mut self, body: Incoming) -> Option<Bytes> {
         let read = timeout(DISCARD_WITHIN, self.read(body, DISCARD_BYTES_MAX));
         read.await.ok()?.ok()?
@@ -107,7 +111,7 @@ impl Connection {
             tokio::select! {
                 biased;
                 result = &mut work => return result,
-                // Its error also ends `work`.
+                // The driver's result can be ignored, because a connection error also fails `work`.
                 _ = driver => self.driver = None,
             }
         }
@@ -115,14 +119,15 @@ impl Connection {
     }
 }
 
-/// Finds the endpoint's refusal of the gateway's certificate, which TLS 1.3 reports only at the first read.
+/// Returns the TLS error if a request failed because the endpoint refused the gateway's certificate, which TLS 1.3
+/// reports only at the first read.
 pub(super) fn refusal_in(error: &hyper::Error) -> Option<HandshakeError> {
     let refusal = HandshakeError::within(error.source()?.downcast_ref()?)?;
-    // These two causes can also occur after the endpoint has read a request.
+    // `Other` and `Plaintext` are excluded, because they can also occur after the endpoint has read a request.
     (!matches!(refusal.cause, Cause::Other | Cause::Plaintext)).then_some(refusal)
 }
 
-/// Describes an error with its cause. Neither quotes a request or a response.
+/// Describes an error and the underlying cause. The text quotes no request or response, and so is safe to log.
 pub(super) fn describe(error: &hyper::Error) -> String {
     match error.source() {
         Some(cause) => format!("{error}: {cause}"),

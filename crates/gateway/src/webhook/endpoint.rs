@@ -23,28 +23,28 @@ use crate::outbound::with_address;
 use crate::seams::SystemSockets;
 use crate::tls::TlsClient;
 
-/// Largest response body that is kept: no interface allows a larger payload.
+/// Maximum size of a response body that is kept. No interface allows a larger payload.
 pub(super) const BODY_BYTES_MAX: usize = ordo_wire::limits::PAYLOAD_BYTES_MAX as usize;
 
-/// What an endpoint needs from files.
+/// The secrets and TLS settings of an endpoint, which are loaded from files.
 #[derive(Clone)]
 pub(crate) struct EndpointFiles {
-    /// Its table in the configuration, such as `send[0]`.
+    /// The name of the endpoint's table in the configuration, such as `send[0]`.
     pub(crate) table: String,
     pub(crate) secrets: Arc<Secrets>,
     pub(crate) tls: Option<Arc<TlsClient>>,
 }
 
-/// One URL, with its connections.
+/// A webhook URL, with its pool of connections.
 pub(crate) struct Endpoint {
     pub(super) config: WebhookConfig,
-    /// The gateway's listeners, which know the character sets of messages without MSH-18.
+    /// The gateway's listeners, whose `charset` settings apply to messages without MSH-18.
     pub(super) listeners: Vec<ListenConfig>,
-    /// The number of deliveries that it has accepted or refused.
+    /// The number of deliveries that the endpoint has accepted or refused.
     pub(super) answers: AtomicU64,
     files: EndpointFiles,
     tcp: Tcp,
-    /// One for each request in flight, which also bounds the connections.
+    /// One permit for each request in flight, which also bounds the number of connections.
     slots: Semaphore,
     idle: Mutex<Vec<Connection>>,
     metrics: Metrics,
@@ -52,7 +52,7 @@ pub(crate) struct Endpoint {
 
 /// A message to post.
 pub(super) struct Post {
-    /// The `webhook-id`.
+    /// The value of the `webhook-id` header, by which the endpoint recognizes repeats.
     pub(super) id: Uuid,
     pub(super) interface: String,
     pub(super) headers: HeaderMap,
@@ -64,32 +64,32 @@ pub(super) struct Post {
 pub(super) struct Response {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
-    /// Empty unless it was wanted; `None` if it has more than [`BODY_BYTES_MAX`].
+    /// The body if the request wanted one, and otherwise empty; `None` if the body exceeds [`BODY_BYTES_MAX`].
     pub(super) body: Option<Bytes>,
-    /// It had a body that was not wanted.
+    /// True if the response had a body that the request did not want.
     pub(super) is_body_discarded: bool,
-    /// That body, if it was short and came at once.
+    /// The body that the request did not want, if it was short and arrived promptly; otherwise empty.
     pub(super) unwanted_body: Bytes,
 }
 
 impl Response {
-    /// The header `ordo-reason`, the only text of the endpoint's own that is kept.
+    /// Returns the header `ordo-reason`, the only text from the endpoint that is copied into reasons.
     pub(super) fn own_reason(&self) -> Option<&str> {
         let text = self.headers.get("ordo-reason")?.to_str().ok();
         text.filter(|text| !text.is_empty())
     }
 }
 
-/// A request without a complete response.
+/// The failure of a request that got no complete response.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// It names the endpoint's address.
+    /// A human-readable reason, which includes the endpoint's address.
     pub(super) reason: String,
-    /// The request may have arrived.
+    /// True if the request may have reached the endpoint.
     pub(super) sent: bool,
 }
 
-/// The right to have one request in flight.
+/// A permit to have one request in flight.
 pub(super) struct Slot<'a> {
     endpoint: &'a Endpoint,
     sent: bool,
@@ -120,7 +120,7 @@ impl Endpoint {
         }
     }
 
-    /// Its `host:port`.
+    /// Returns the endpoint's `host:port`.
     pub(crate) fn address(&self) -> &str {
         &self.tcp.address
     }
@@ -142,7 +142,8 @@ impl Endpoint {
         self.config.status.of(response.status.as_u16())
     }
 
-    /// Like [`Self::meaning`], for a receiver. With `require_outcome`, that header decides about a 2xx response.
+    /// Like [`Self::meaning`], but for a delivery instead of a stage. With `require_outcome`, the header `ordo-outcome`
+    /// decides how a 2xx response is treated, and an unknown value holds the destination.
     pub(super) fn answer(&self, response: &Response) -> OnStatus {
         let meaning = self.meaning(response);
         if meaning != OnStatus::Ack || !self.config.require_outcome {
@@ -161,20 +162,23 @@ impl Endpoint {
         }
     }
 
-    /// Returns true for a success that may come from something in front of the endpoint, such as a maintenance page.
+    /// Returns true for a 2xx response without the required header `ordo-outcome`. Such a response may come from a
+    /// proxy in front of the endpoint, for example as a maintenance page.
     fn lacks_outcome(&self, response: &Response) -> bool {
         self.config.require_outcome
             && response.status.is_success()
             && !response.headers.contains_key("ordo-outcome")
     }
 
-    /// The longer of `backoff` and what the response asks for, up to the cap.
+    /// Returns the pause before the next try: the response's `Retry-After`, capped at `retry_after_max`, but at least
+    /// `backoff`.
     pub(super) fn pause(&self, response: &Response, backoff: Duration) -> Duration {
         let asked = retry_after(&response.headers, SystemTime::now()).unwrap_or_default();
         asked.min(self.config.retry_after_max).max(backoff)
     }
 
-    /// Describes a response for the cluster. Of the endpoint's own text, only `ordo-reason` is included.
+    /// Describes a response as a reason for the cluster. The only text from the endpoint that is included is the header
+    /// `ordo-reason`.
     pub(super) fn reason(&self, response: &Response) -> String {
         let address = self.address();
         let status = response.status;
@@ -192,7 +196,7 @@ impl Endpoint {
         }
     }
 
-    /// Returns true if a rejection that follows `earlier` consecutive ones reaches `rejects_max`.
+    /// Returns true if one more rejection, after `earlier` consecutive rejections, reaches `rejects_max`.
     pub(super) fn is_too_many(&self, earlier: u32) -> bool {
         self.config.rejects_max > 0 && earlier.saturating_add(1) >= self.config.rejects_max
     }
@@ -260,8 +264,8 @@ impl Endpoint {
 }
 
 impl Slot<'_> {
-    /// Posts a message. Nothing is written unless `may_begin` agrees. When `give_up` returns a reason, the connection
-    /// is closed.
+    /// Posts a message. Nothing is written unless `may_begin` returns true. If `give_up` completes first, the
+    /// connection is closed, and the request fails with the reason that `give_up` returns.
     pub(super) async fn post(
         mut self,
         post: Post,
@@ -270,7 +274,7 @@ impl Slot<'_> {
     ) -> Result<Response, Failure> {
         let endpoint = self.endpoint;
         let begin = Instant::now();
-        // `give_up` comes first, so that a process that wakes after its deadline writes nothing more.
+        // `give_up` is polled first, so that a process that resumes after its deadline writes nothing more.
         let result = tokio::select! {
             biased;
             reason = give_up => Err(reason.to_owned()),
@@ -327,7 +331,8 @@ impl Slot<'_> {
             unwanted_body = body.unwrap_or_default();
             (Some(Bytes::new()), bytes.is_some(), bytes != Some(0))
         };
-        // After an early response, a part of the request may still be unwritten. Then the connection is closed.
+        // After an early response, a part of the request may still be unwritten. The connection is then not usable, and
+        // is closed.
         if is_reusable && connection.is_usable() {
             endpoint.idle().push(connection);
         }

@@ -1,4 +1,4 @@
-//! The HTTP headers that describe a message, and those that an endpoint responds with.
+//! Writes the HTTP headers that describe a message, and reads the headers of an endpoint's response.
 
 use std::fmt::Display;
 use std::time::{Duration, SystemTime};
@@ -8,7 +8,8 @@ use http::{HeaderMap, HeaderValue};
 use ordo_client::Header;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
-/// All but the unreserved characters of RFC 3986, so that URL decoders and form decoders agree.
+/// The bytes to percent-encode: all but the unreserved characters of RFC 3986, so that URL decoders and form decoders
+/// agree.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -19,14 +20,15 @@ pub(super) const KEY: &str = "ordo-key";
 pub(super) const HEADERS: &str = "ordo-headers";
 pub(super) const STATE: &str = "ordo-state";
 
-/// Sets a header to a name, a number, an id or an encoded value.
+/// Sets a header. The value must be valid in HTTP, as names, numbers, ids and encoded values are; an invalid value is
+/// silently dropped.
 pub(super) fn set(map: &mut HeaderMap, name: &'static str, value: impl Display) {
     if let Ok(value) = HeaderValue::try_from(value.to_string()) {
         map.insert(name, value);
     }
 }
 
-/// Sets a header to percent-encoded bytes, unless there are none.
+/// Sets a header to the percent-encoding of `bytes`, unless `bytes` is empty.
 pub(super) fn set_bytes(map: &mut HeaderMap, name: &'static str, bytes: &[u8]) {
     if !bytes.is_empty() {
         set(map, name, percent_encode(bytes, ESCAPED));
@@ -39,8 +41,9 @@ pub(super) fn get_bytes(map: &HeaderMap, name: &str) -> Vec<u8> {
     map.get(name).map(decode).unwrap_or_default()
 }
 
-/// Describes a message's key and headers. The headers travel in one form-encoded value: HTTP restricts names and
-/// ignores their case, and a producer must not be able to set a header such as `Authorization`.
+/// Builds the HTTP headers that carry a message's key and headers. The message's headers travel in one form-encoded
+/// value, because HTTP restricts names and ignores their case, and because a producer must not be able to set a header
+/// such as `Authorization`.
 pub(super) fn of_message(key: &[u8], headers: &[Header]) -> HeaderMap {
     let mut map = HeaderMap::new();
     set_bytes(&mut map, KEY, key);
@@ -65,8 +68,8 @@ pub(super) fn of_message(key: &[u8], headers: &[Header]) -> HeaderMap {
     map
 }
 
-/// Reads `Retry-After`, which has seconds or a date. A date counts from the response's `Date`, if it has one, so that
-/// the two clocks need not agree.
+/// Reads `Retry-After`, which holds seconds or a date. A date is measured from the response's `Date` header, if
+/// present, so that the two clocks need not agree.
 pub(super) fn retry_after(map: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = map.get(RETRY_AFTER)?.to_str().ok()?;
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -9,7 +9,8 @@ use ordo_hl7::msh::Msh;
 
 use crate::config::ListenConfig;
 
-/// The `charset` of the listener from which an interface gets its messages. Of several, the most specific one counts.
+/// Returns the `charset` setting of the listener that feeds an interface. If several listeners may feed it, the one
+/// with the most specific name or template counts.
 pub(super) fn listener_charset(listeners: &[ListenConfig], interface: &str) -> Option<Charset> {
     let feeding = listeners.iter().filter(|listen| listen.may_feed(interface));
     let fixed_bytes = |listen: &&ListenConfig| listen.interface.find('{').unwrap_or(usize::MAX);
@@ -20,14 +21,15 @@ fn declared_in(payload: &[u8], default: Option<Charset>) -> Charset {
     Msh::scan_in(payload, default).map_or(Charset::ASCII, |msh| msh.charset())
 }
 
-/// The type is `text/plain`, because integration engines take `application/*` for binary data.
+/// Returns the content type for an HL7 payload. The type is `text/plain`, because integration engines treat
+/// `application/*` as binary data.
 pub(super) fn content_type(payload: &[u8], default: Option<Charset>) -> String {
     let charset = MediaCharset::of_message(declared_in(payload, default), payload);
     format!("text/plain; charset={}", charset.label())
 }
 
-/// Converts a response's body from the set that its content type names to the set that the receiver expects. That is the
-/// set of the request, unless the endpoint has changed MSH-18.
+/// Converts a response's body from the character set that its content type names to the set that the receiver expects.
+/// That is the request's character set, unless the endpoint has changed MSH-18.
 pub(super) fn recode(
     request: &[u8],
     default: Option<Charset>,

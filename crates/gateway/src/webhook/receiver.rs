@@ -30,7 +30,7 @@ use crate::outbound::{
     self, BEGIN_AGAIN, CUT_OFF, REVOKED, Shared, comes_again_within, is_withdrawn,
 };
 
-/// What the senders of one `[[send]]` share.
+/// One `[[send]]` with a URL: the state that the senders of all its interfaces share.
 pub(crate) struct Receiver {
     pub(crate) endpoint: Endpoint,
     pub(crate) config: SendConfig,
@@ -42,13 +42,14 @@ struct Sender {
     to: Arc<Receiver>,
     interface: String,
     backoff: Backoff,
-    /// The number of the endpoint's answers when it became unavailable to this sender.
+    /// The endpoint's count of answered deliveries when this sender first found it unavailable. A higher count later
+    /// shows that the endpoint is answering other interfaces.
     answers_before: Option<u64>,
-    /// The message that was tried and is not settled.
+    /// The message that has been tried, but not yet accepted or rejected.
     head: Option<Head>,
-    /// The destination is on hold.
+    /// True if an operator holds the destination.
     is_held: bool,
-    /// The response to the last try, until it goes with the answer.
+    /// The endpoint's response to the last try, kept until it is sent to the cluster with the answer.
     reply: Option<ReceiverReply>,
     stop: CancellationToken,
 }
@@ -56,14 +57,14 @@ struct Sender {
 struct Head {
     position: Position,
     waiting: Waiting,
-    /// The last try got no response.
+    /// True if the last try got no response.
     is_unanswered: bool,
-    /// An error about its repeats was logged.
+    /// True if the error about reaching `repeats_max` has been logged for this message.
     is_alarmed: bool,
 }
 
 impl Receiver {
-    /// Runs a sender for each of its interfaces, until the gateway stops.
+    /// Runs one sender task for each interface of the `[[send]]`, until the gateway stops.
     pub(crate) async fn run(self: Arc<Self>, tasks: TaskTracker) {
         let stop = &self.shared.stop;
         let mut interfaces = interfaces(&self.config, &self.shared);
@@ -109,7 +110,8 @@ impl Receiver {
         }
     }
 
-    /// Returns a reason when work on a delivery must end.
+    /// Waits until a delivery must be abandoned, because the grant is revoked or the shutdown timeout has expired, and
+    /// returns the reason.
     async fn give_up(&self, delivery: &Delivery) -> &'static str {
         tokio::select! {
             biased;
@@ -129,7 +131,8 @@ impl Receiver {
 }
 
 impl Sender {
-    /// Delivers until the interface is idle. After an error, it is offered again if it still exists.
+    /// Accepts an interface that the leader has offered under a prefix, and delivers until the interface is idle. After
+    /// an error, the leader offers the interface again if it still exists.
     async fn serve(mut self, offer: Offer) {
         if let Err(error) = self.deliver_all(offer.accept(None), &mut false).await {
             let pause = Resubscribe::new(self.to.shared.denials.clone()).pause(
@@ -142,7 +145,8 @@ impl Sender {
         }
     }
 
-    /// Delivers until it is stopped; then finishes the request in flight and returns the grant.
+    /// Subscribes to the interface by name and delivers until the sender is stopped, subscribing again after errors. A
+    /// stop lets the request in flight finish, and then returns the grant.
     async fn run(mut self) {
         let mut resubscribe = Resubscribe::new(self.to.shared.denials.clone());
         loop {
@@ -192,7 +196,8 @@ impl Sender {
         }
     }
 
-    /// Posts a delivery while it follows the subscription. Returns the delivery that is left in hand.
+    /// Posts one delivery and answers the cluster, while watching the subscription for a withdrawal or redelivery of
+    /// the message. Returns the delivery to try next, if the request was not begun or another delivery has replaced it.
     async fn attempt(
         &mut self,
         delivery: Box<Delivery>,
@@ -243,7 +248,8 @@ impl Sender {
         Ok(None)
     }
 
-    /// Returns `None` if the request may not be begun.
+    /// Posts a delivery, and returns the answer for the cluster. Returns `None` if the request may not begin, as during
+    /// a hold or a shutdown.
     async fn deliver(&mut self, delivery: &Delivery) -> Option<Answer> {
         let Some(message) = delivery.message() else {
             return Some(Answer::Ack);
@@ -407,7 +413,8 @@ impl Sender {
         }
     }
 
-    /// Counts a failure, and returns the pause after it.
+    /// Counts a failed try, and returns the pause before the next try. `unanswered_copy` is true if the request may
+    /// have arrived but got no response.
     fn next_pause(&mut self, delivery: &Delivery, unanswered_copy: bool) -> Duration {
         let answers = self.to.endpoint.answers.load(Ordering::Relaxed);
         let answers_others = answers > *self.answers_before.get_or_insert(answers);
@@ -495,11 +502,11 @@ fn post_of(delivery: &Delivery, message: &DeliveredMessage) -> Post {
     }
 }
 
-/// Derives the id by which a receiver discards repeats. Receivers store it, so the derivation must never change.
+/// Derives the id by which a receiver discards repeats. Receivers store the id, so the derivation must never change.
 ///
-/// A resend has its own message id. The origin tells messages apart whose producer reuses an id after the
-/// deduplication window. The incarnation is left out, so that a message keeps its id across a restore; but a restore
-/// can lose an edit and count another under the same number, so an edited payload is included.
+/// A resend has its own message id. The origin distinguishes messages whose producer reuses an id after the
+/// deduplication window. The incarnation is left out, so that a message keeps its id across a restore. A restore can
+/// lose an edit and give a different edit the same number, so the hash of an edited payload is included.
 fn webhook_id(interface_id: Uuid, destination: &str, message: &DeliveredMessage) -> Uuid {
     let mut name = format!("{destination}:{}:{}:", message.origin, message.edits).into_bytes();
     name.extend_from_slice(&message.message_id);

@@ -1,4 +1,4 @@
-//! An endpoint's signing secrets and credentials, which follow their files.
+//! An endpoint's signing secrets and `Authorization` value, which are reloaded when their files change.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,17 +14,17 @@ use crate::config::{Problem, WebhookConfig};
 const SECRET_FILE: &str = "secret_file";
 const AUTHORIZATION_FILE: &str = "authorization_file";
 const FILE_BYTES_MAX: u64 = 16 << 10;
-/// The lengths that the specification allows.
+/// The lengths of a signing secret, in bytes, that the Standard Webhooks specification allows.
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
 
-/// The files of one endpoint, and their last usable contents.
+/// The paths of one endpoint's secret files, and their last usable contents.
 pub(crate) struct Secrets {
     secret_file: PathBuf,
     authorization_file: Option<PathBuf>,
     loaded: Mutex<(Arc<Keys>, Option<LoadError>)>,
 }
 
-/// The contents of the files.
+/// The parsed contents of an endpoint's `secret_file` and `authorization_file`.
 #[derive(PartialEq, Eq)]
 pub(super) struct Keys {
     secrets: Vec<Vec<u8>>,
@@ -41,7 +41,8 @@ impl Secrets {
         })
     }
 
-    /// Describes an unusable file as a problem of `table`.
+    /// Converts the error about an unusable file into a configuration problem. `table` names the endpoint's table, such
+    /// as `send[0]`.
     pub(crate) fn problem(table: &str, error: &LoadError) -> Problem {
         let allowed = match error.setting {
             SECRET_FILE => "a file with one or two lines, each whsec_ and 24 to 64 bytes in base64",
@@ -93,7 +94,7 @@ impl Reload for Secrets {
 }
 
 impl Keys {
-    /// The `webhook-signature` header: one signature for each secret.
+    /// Returns the value of the `webhook-signature` header, which has one signature for each secret.
     pub(super) fn sign(&self, id: &str, timestamp: u64, body: &[u8]) -> String {
         let sign = |secret: &Vec<u8>| {
             let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret));
@@ -119,7 +120,7 @@ fn read_file<T>(
     parse: fn(&str) -> Result<T, String>,
 ) -> Result<T, LoadError> {
     let error = |text| LoadError { setting, text };
-    // A path that names no file is not quoted: it may be the secret itself.
+    // An unreadable path is not quoted in the error, because the setting may hold the secret itself by mistake.
     let unreadable = |cause| error(format!("the file cannot be read: {cause}"));
     let invalid = |text: &str| error(format!("{path:?} {text}"));
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
@@ -136,7 +137,7 @@ fn parse_secrets(text: &str) -> Result<Vec<Vec<u8>>, String> {
         let encoded = word
             .strip_prefix("whsec_")
             .ok_or("has a secret without the prefix whsec_")?;
-        // The specification's libraries accept a secret with or without padding.
+        // The Standard Webhooks libraries accept a secret with or without base64 padding.
         let secret = STANDARD_NO_PAD
             .decode(encoded.trim_end_matches('='))
             .map_err(|_| "has a secret that is not base64")?;

@@ -1,4 +1,4 @@
-//! Works on a stage by posting each assignment to an HTTP endpoint.
+//! Acts as the worker of a stage, by posting each assignment to an HTTP endpoint.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,17 +21,20 @@ use crate::gateway::NAME;
 use crate::outbound::CUT_OFF;
 use crate::outbound::resubscribe::RESUBSCRIBE_DENIED;
 
-/// Time for which leases are extended beyond a request's time limit: enough for the slowest connection and handshake.
+/// Time by which an assignment's lease may be extended beyond the request timeout: enough for the slowest connect and
+/// TLS handshake.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(120);
-/// Time for reporting the requests that a shutdown has cut off.
+/// Time allowed for reporting the requests that the shutdown timeout has aborted.
 const LAST_REPORTS_WITHIN: Duration = Duration::from_secs(1);
-/// Shortest time between two warnings of a stage about an ignored body.
+/// Minimum time between two warnings of a stage about an ignored response body.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// Most interfaces whose rejections are counted. Deleted ones would otherwise add up.
+/// Maximum number of interfaces whose consecutive rejections are counted. Without a limit, the entries of deleted
+/// interfaces would accumulate.
 const COUNTED_MAX: usize = 100_000;
-/// The headers of a response that have one value.
+/// The response headers that must not appear with two different values.
 const SINGLE: [&str; 4] = ["ordo-outcome", KEY, STATE, "retry-after"];
-/// The other headers with the prefix `ordo-` that a response may have: its own, and those of a request that it echoes.
+/// The `ordo-` headers that a response may have besides the single-valued ones: further response headers, and request
+/// headers that an endpoint may echo.
 const OTHERS: [&str; 11] = [
     HEADERS,
     "ordo-destinations",
@@ -46,14 +49,15 @@ const OTHERS: [&str; 11] = [
     "ordo-deferrals",
 ];
 
-/// One `[[stage]]`.
+/// The worker for one `[[stage]]` table.
 pub(crate) struct Stage {
     name: String,
     interface_prefix: String,
     literal_bodies: bool,
     endpoint: Endpoint,
     pause_min: Duration,
-    /// The sequences that were rejected in a row, fewer than `rejects_max`, of each interface that has any.
+    /// For each interface id, the sequences of the messages that were rejected in a row. Each set has fewer than
+    /// `rejects_max` entries.
     rejections: Mutex<HashMap<Uuid, BTreeSet<u64>>>,
     /// Time of the last warning about an ignored body.
     warned_at: Mutex<Option<Instant>>,
@@ -79,7 +83,8 @@ impl Stage {
         })
     }
 
-    /// Works until it is stopped, and then drains. A worker that the cluster refuses is started again.
+    /// Runs the stage's worker until `stop` is canceled, and then drains the worker. A worker that fails, for example
+    /// because the cluster refuses it, is restarted after a pause.
     pub(crate) async fn run(
         self: Arc<Self>,
         cluster: Cluster,
@@ -201,7 +206,8 @@ impl Stage {
         }
     }
 
-    /// Empties a body that a framework has probably sent by default, so that the payload stays as it is.
+    /// Empties a response body that is probably a web framework's placeholder, such as `null`, so that the payload
+    /// stays unchanged.
     fn without_placeholder(&self, assignment: &Assignment, mut response: Response) -> Response {
         if self.literal_bodies || !completes(&response) {
             return response;
@@ -243,8 +249,8 @@ impl Stage {
         is_due
     }
 
-    /// Records a response. For a rejection, returns the number of other messages that were rejected in a row. A message
-    /// counts once, however often the circuit breaker has it tried.
+    /// Updates an interface's run of consecutive rejections with a response. For a rejection, returns the number of
+    /// other messages in the run. A message counts once, however often the circuit breaker retries it.
     fn count(&self, interface_id: Uuid, sequence: u64, meaning: OnStatus) -> u32 {
         let mut counts = self
             .rejections
@@ -289,7 +295,8 @@ fn post_of(assignment: &Assignment) -> Post {
     }
 }
 
-/// Returns true for a completion, such as one with 201 or 202, whose body may have been meant as the payload.
+/// Returns true if a response completes the stage, but its body was ignored because the status is not 200 (for example
+/// 201 or 202). The endpoint may have meant that body as the new payload.
 fn completes_without_its_body(response: &Response) -> bool {
     response.is_body_discarded && response.status.is_success() && completes(response)
 }
@@ -299,7 +306,8 @@ fn completes(response: &Response) -> bool {
     outcome.is_none_or(|outcome| outcome == "complete")
 }
 
-/// Fails if the new payload may be only a part of what the endpoint meant to send.
+/// Fails if the response body may be truncated, so that an incomplete body never becomes the payload. `is_strict` is
+/// the setting `require_outcome`.
 fn check_whole(response: &Response, is_strict: bool) -> Result<(), String> {
     if response.status != StatusCode::OK || !completes(response) {
         return Ok(());
@@ -332,7 +340,8 @@ fn outcome_of(response: Response, reason: String, defer_min: Duration) -> Result
     }
 }
 
-/// Fails where the outcome could be another than the endpoint meant.
+/// Fails if the response's headers could be misread: conflicting values, an unknown `ordo-` header, or `ordo-`
+/// trailers.
 fn check_headers(map: &HeaderMap) -> Result<(), String> {
     for name in SINGLE {
         if map
@@ -400,7 +409,7 @@ fn completion_of(response: Response) -> Result<Outcome, String> {
     }
     for list in map.get_all("ordo-destinations") {
         let names = list.to_str().unwrap_or_default().split(',').map(str::trim);
-        // An empty list would send the message to every destination, which is hardly what was meant.
+        // An empty list would send the message to every destination, which the endpoint is unlikely to intend.
         if names.clone().any(str::is_empty) {
             return Err("ordo-destinations must be names, separated by commas".to_owned());
         }

@@ -24,16 +24,16 @@ const ORDER_REFUSALS: [(&str, &str); 10] = [
     ("UR", "unable to release"),
     ("UX", "unable to change"),
 ];
-/// Longest value of an ERR segment that is taken for a code.
+/// Maximum length of a value in an ERR segment that is still treated as a code and quoted in a remark.
 const ERR_CODE_BYTES_MAX: usize = 20;
 
 /// Reasons why a reply is not an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AckError {
-    /// Its header can't be read.
+    /// The reply's header can't be read.
     #[error("the reply is not an acknowledgement: {0}")]
     Msh(#[from] MshError),
-    /// It has no MSA segment.
+    /// The reply has no MSA segment.
     #[error("the reply is not an acknowledgement: it has no MSA segment")]
     NoMsa,
     /// MSA-1 is not one of the six codes.
@@ -47,23 +47,26 @@ pub enum AckError {
 /// An acknowledgement that was received.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ReceivedAck {
-    /// MSA-1.
+    /// The acknowledgement code (MSA-1).
     pub code: AckCode,
-    /// MSA-2, raw: the control id of the message it answers. Empty where it is missing.
+    /// The raw MSA-2: the control id of the acknowledged message. Empty if the field is missing.
     pub control_id: Vec<u8>,
-    /// The receiver's reason: MSA-3, else the user message or code text of the most severe ERR, or empty.
-    /// Read in the character set that MSH-18 of the reply names, without control characters, 250 characters at most. It
-    /// is the receiver's own wording, so keep it with the message (its dead letter) and out of logs.
+    /// The receiver's reason: MSA-3, else the user message or code text of the most severe ERR, or empty. The text is
+    /// decoded from the character set that the reply's MSH-18 names, has no control characters, and has at most 250
+    /// characters. It may contain patient data, so store it with the message (or its dead letter) and keep it out of
+    /// logs.
     pub text: String,
-    /// The reply has error code 206 (application record locked) or 207 (application internal error) of table 0357.
+    /// True if the reply has error code 206 (application record locked) or 207 (application internal error) of table
+    /// 0357, which may indicate an outage.
     pub is_outage: bool,
-    /// It has ERR segments, and all of them are warnings or information (ERR-4).
+    /// True if the reply has ERR segments, and all of them have the severity warning or information (ERR-4).
     pub has_only_warnings: bool,
-    /// An ORC segment has an order control code that refuses an order, whatever MSA-1 says.
+    /// True if an ORC segment has an order control code that refuses an order, whatever MSA-1 says.
     pub refuses_order: bool,
-    /// Names what the reply has beyond a plain acknowledgement, such as `ERR 102 W`; empty if it has nothing.
+    /// A short summary of what the reply contains beyond a plain acknowledgement, such as `ERR 102 W`; empty if there
+    /// is nothing more.
     pub remark: String,
-    /// A hash of all segments but the header, which tells a repeated reply from another one.
+    /// A hash of all segments except the header, by which a duplicate of this reply is recognized.
     pub digest: u32,
 }
 
@@ -76,10 +79,10 @@ impl fmt::Debug for ReceivedAck {
 }
 
 impl ReceivedAck {
-    /// Parses a reply whose MSA-1 is in capitals, as HL7 asks.
+    /// Parses a reply whose MSA-1 is in capitals, as HL7 requires.
     ///
     /// # Errors
-    /// If the reply is not an acknowledgement; nothing can be concluded from it then.
+    /// If the reply is not an acknowledgement. Such a reply says nothing about the message.
     pub fn read(reply: &[u8]) -> Result<Self, AckError> {
         let ack = Self::read_in_any_case(reply)?;
         match Message::read(reply)?.first("MSA") {
@@ -120,8 +123,8 @@ impl ReceivedAck {
         {
             field.raw().hash(&mut hasher);
         }
-        // ERR-8 user message, ERR-7 diagnostics, ERR-3.2 (from 2.5 on) and ERR-1.5 (before): the first one that is not
-        // blank.
+        // The reason is the first of these that is not blank: MSA-3, ERR-8 (user message), ERR-7 (diagnostics), ERR-3.2
+        // (from version 2.5 on) and ERR-1 (before 2.5).
         let candidates = [
             msa.field(3).raw(),
             err.map(|err| err.field(8).raw()).unwrap_or_default(),
@@ -146,7 +149,7 @@ impl ReceivedAck {
         })
     }
 
-    /// Returns true if it refuses the message, or an order in it.
+    /// Returns true if the reply refuses the message, or an order in the message.
     pub fn is_rejection(&self) -> bool {
         self.refuses_order || self.code.verdict() != Verdict::Accept
     }
@@ -157,7 +160,8 @@ impl ReceivedAck {
     }
 }
 
-/// Orders ERR segments by ERR-4, the most severe first. One without a severity, as before version 2.5, is an error.
+/// Ranks an ERR segment by its severity (ERR-4), lowest for the most severe. A segment without a severity, as before
+/// version 2.5, counts as an error.
 fn severity_rank(err: &Segment<'_>) -> u8 {
     match err.field(4).component(1).trim_ascii() {
         b"F" => 0,
@@ -168,7 +172,7 @@ fn severity_rank(err: &Segment<'_>) -> u8 {
     }
 }
 
-/// Names an ERR segment by its code (ERR-3.1) and severity (ERR-4): it may have no text.
+/// Summarizes an ERR segment by its code (ERR-3.1) and severity (ERR-4), because the segment may have no text.
 fn err_name(err: &Segment<'_>) -> String {
     let mut name = "ERR".to_owned();
     for code in [3, 4].map(|field| err.field(field).component(1).trim_ascii()) {
@@ -180,8 +184,8 @@ fn err_name(err: &Segment<'_>) -> String {
     name
 }
 
-/// Names the first refusal of an order. If the reply has several orders, it says how many are refused: sending the
-/// message again would double the others.
+/// Describes the first refused order in a reply; `None` if no order is refused. With several orders, the text also says
+/// how many are refused, because sending the message again would duplicate the accepted ones.
 fn order_refusal(message: &Message<'_>) -> Option<String> {
     let mut refusals = message.named("ORC").filter_map(|orc| {
         let given = orc.field(1).component(1).trim_ascii();
@@ -220,7 +224,7 @@ fn is_outage(message: &Message<'_>, msa: &Segment<'_>) -> bool {
         })
 }
 
-/// Makes a reason readable for people: decoded, unescaped, on one line, bounded.
+/// Converts a raw reason to human-readable text: decoded, unescaped, on one line, and truncated.
 fn readable(reason: &[u8], msh: &Msh<'_>) -> String {
     let encoding = msh.encoding_characters();
     let text = decoded(reason, msh.character_set(), encoding.repetition);
@@ -239,8 +243,8 @@ fn is_shown(character: char) -> bool {
         && !matches!(character, '\u{feff}' | char::REPLACEMENT_CHARACTER)
 }
 
-/// Decodes `text` from the character set that MSH-18 names. If it names no known set, ASCII is assumed, and text that
-/// is not ASCII is read as UTF-8 if all of it is valid.
+/// Decodes `text` from the character set that MSH-18 names. Without a known set, the text is read as UTF-8 if it is
+/// valid, and otherwise as ASCII with replacement characters.
 fn decoded<'a>(text: &'a [u8], msh_18: &[u8], repetition: u8) -> Cow<'a, str> {
     match named(msh_18, repetition) {
         Some(encoding) if encoding == ISO_2022_JP => {
@@ -263,8 +267,8 @@ fn decoded<'a>(text: &'a [u8], msh_18: &[u8], repetition: u8) -> Cow<'a, str> {
     }
 }
 
-/// Encoding for a list of sets from HL7 table 0211: ISO 2022 with escapes if one of the sets is reached by them, else
-/// the first set that is more than ASCII.
+/// Returns the encoding for the character sets that MSH-18 lists: ISO 2022 if any of them is selected by escape
+/// sequences, and otherwise the first set other than ASCII.
 fn named(msh_18: &[u8], repetition: u8) -> Option<&'static Encoding> {
     let encoding = |set: Charset| match (set.encoding, set.reading) {
         (None, Reading::Iso2022) => Some(ISO_2022_JP),
@@ -279,7 +283,7 @@ fn named(msh_18: &[u8], repetition: u8) -> Option<&'static Encoding> {
     switches.or(known.first()).copied()
 }
 
-/// Undoes [`escaped`](super::escaped); unknown escape sequences stay as they are.
+/// Undoes [`escape_text`](super::escape_text). Unknown escape sequences stay as they are.
 fn unescaped(text: &str, separator: u8, encoding: EncodingCharacters) -> String {
     let escape = char::from(encoding.escape);
     let mut out = String::with_capacity(text.len());

@@ -4,7 +4,7 @@
 use super::Kind;
 use crate::msh::is_blank;
 
-/// Reasons why an envelope is not complete. None contains content of a message.
+/// Reasons why a batch or file envelope is invalid. No variant contains message content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
     /// A header has no trailer.
@@ -37,7 +37,7 @@ pub enum EnvelopeError {
         /// `BTS` or `FTS`.
         trailer: &'static str,
     },
-    /// A message stands before, between or after the batches.
+    /// A message is outside the envelope: before, between or after the batches.
     #[error("a message is outside of the envelope's header and trailer")]
     MessageOutside,
     /// A segment follows a header or trailer, without an MSH before it.
@@ -57,12 +57,12 @@ const NO_FTS: EnvelopeError = EnvelopeError::NoTrailer {
     trailer: "FTS",
 };
 
-/// What the segments of a frame have opened and counted so far.
+/// The state of validating an envelope: which headers are open, and the counts so far.
 #[derive(Default)]
 pub(super) struct Envelope {
     in_file: bool,
     in_batch: bool,
-    /// A header was matched by its trailer, so further messages need a header too.
+    /// True if a trailer has closed a batch or file, so that a further message needs a new header.
     needs_header: bool,
     /// Messages since the last header or trailer.
     messages: usize,
@@ -71,7 +71,7 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    /// Takes the next segment that divides the frame.
+    /// Validates the next MSH, header or trailer segment of the frame, and updates the counts.
     pub(super) fn take(&mut self, kind: Kind, segment: &[u8]) -> Result<(), EnvelopeError> {
         match kind {
             Kind::Message if self.needs_header => return Err(EnvelopeError::MessageOutside),
@@ -112,7 +112,7 @@ impl Envelope {
         Ok(())
     }
 
-    /// Checks that nothing is open at the end of the frame.
+    /// Checks that every header has had its trailer by the end of the frame.
     pub(super) fn finish(&self) -> Result<(), EnvelopeError> {
         match (self.in_batch, self.in_file) {
             (true, _) => Err(NO_BTS),
@@ -122,7 +122,7 @@ impl Envelope {
     }
 }
 
-/// Reads the first field of a trailer, which HL7 allows to be empty.
+/// Reads the count in a trailer's first field; `None` if the field is empty, which HL7 allows.
 fn count(trailer: &'static str, segment: &[u8]) -> Result<Option<usize>, EnvelopeError> {
     let mut fields = segment.split(|byte| Some(byte) == segment.get(3));
     let Some(field) = fields.nth(1).filter(|field| !is_blank(field)) else {

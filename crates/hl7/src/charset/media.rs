@@ -9,8 +9,9 @@ use super::{Charset, ESCAPE, Reading};
 pub struct MediaCharset(&'static Encoding);
 
 impl MediaCharset {
-    /// The set in which a message is text: the `declared` one, or else UTF-8, if the bytes are valid in it. The last
-    /// resort is ISO 8859-1, in which any bytes survive being decoded and encoded again.
+    /// Chooses the character set with which a message is labeled: the `declared` set if the bytes are valid in it, and
+    /// otherwise UTF-8 if they are valid in that. The last resort is ISO 8859-1, in which any bytes survive being
+    /// decoded and encoded again.
     #[must_use]
     pub fn of_message(declared: Charset, message: &[u8]) -> Self {
         let is_valid = |encoding: &&'static Encoding| {
@@ -24,13 +25,13 @@ impl MediaCharset {
         Self(candidates.find(is_valid).unwrap_or(WINDOWS_1252))
     }
 
-    /// The set that MSH-18 names, unless that is ASCII or needs escape sequences.
+    /// Converts the set that MSH-18 names; `None` if that set is ASCII or needs escape sequences.
     #[must_use]
     pub fn declared(declared: Charset) -> Option<Self> {
         declared.encoding.map(Self)
     }
 
-    /// Reads the parameter from a media type such as `text/plain; charset=UTF-8`.
+    /// Reads the `charset` parameter from a media type such as `text/plain; charset=UTF-8`.
     #[must_use]
     pub fn of_media_type(media_type: &str) -> Option<Self> {
         let mut parameters = media_type
@@ -41,10 +42,11 @@ impl MediaCharset {
         Encoding::for_label_no_replacement(label.trim().trim_matches('"').as_bytes()).map(Self)
     }
 
-    /// The value of the parameter.
+    /// Returns the name to use as the `charset` parameter.
     #[must_use]
     pub fn label(self) -> &'static str {
-        // The library uses Windows' supersets of these two, which outside browsers lack some bytes.
+        // `encoding_rs` stands in Windows supersets for these two ISO sets. The ISO names are used, because outside
+        // browsers the Windows sets leave some bytes undefined.
         match self.0 {
             encoding if encoding == WINDOWS_1252 => "ISO-8859-1",
             encoding if encoding == WINDOWS_1254 => "ISO-8859-9",
@@ -52,8 +54,8 @@ impl MediaCharset {
         }
     }
 
-    /// Converts text in this set to `target`; `None` if `target` lacks one of its characters. Text that evidently is not
-    /// in this set stays as it is, since servers often name a default that is not true.
+    /// Converts text in this set to `target`; `None` if `target` lacks one of the characters. Text that evidently is
+    /// not in this set is returned unchanged, because servers often declare a wrong default charset.
     #[must_use]
     pub fn convert(self, text: &[u8], target: Self) -> Option<Vec<u8>> {
         let is_in_target = self == target

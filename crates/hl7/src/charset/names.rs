@@ -1,4 +1,4 @@
-//! The names of character sets: those of HL7 table 0211, and those that are usual on the web, where a name stands for
+//! The names of character sets: those of HL7 table 0211, and the common web labels. As on the web, a name stands for
 //! the superset that senders really use. The Java and Python clients have the same table.
 
 #[allow(
@@ -9,7 +9,7 @@ use encoding_rs::*;
 
 use super::{Charset, Reading};
 
-/// Looks up a name. Case, blanks and punctuation do not count.
+/// Looks up a character set by name, ignoring case, blanks and punctuation.
 pub(super) fn look_up(name: &[u8]) -> Option<Charset> {
     let counts = |byte: &&u8| byte.is_ascii_alphanumeric() || !byte.is_ascii();
     let key = name.iter().filter(counts).map(u8::to_ascii_lowercase);

@@ -1,4 +1,4 @@
-//! Runs the test vectors that all clients share. Their file describes its format.
+//! Runs the character set test vectors that all clients share. The vector file describes its own format.
 
 use super::{Charset, ESCAPE};
 use crate::msh::Msh;
@@ -29,16 +29,17 @@ fn messages_are_read_as_the_shared_vectors_say() {
             let charset = Msh::scan(&payload).unwrap().charset();
             let strictly = charset.decode(&payload);
             match kind {
-                // JIS X 0212 is followed, but not decoded.
+                // JIS X 0212 is recognized when scanning for separators, but cannot be decoded.
                 "both" if bytes.contains("%1B$(D") => assert!(charset.is_multibyte(), "{name}"),
                 "both" | "read" => {
                     let read = strictly.or_else(|| charset.read(&payload).map(String::from));
                     assert_eq!(read, String::from_utf8(message(name, text)).ok(), "{name}");
                 }
-                // `read` guesses for people, and text that switches sets is still split into fields.
+                // Only `decode` has to fail, because `read` guesses for display. Text with ISO 2022 escapes is exempt,
+                // since it is still split into fields.
                 "unreadable" => assert!(strictly.is_none() || payload.contains(&ESCAPE), "{name}"),
                 "unknown" => assert_eq!(Charset::named(name.as_bytes()), None, "{name}"),
-                // Only the clients write whole messages.
+                // Encoding is not tested here, because only the Java and Python clients encode whole messages.
                 _ => assert_eq!(kind, "unwritable"),
             }
         }

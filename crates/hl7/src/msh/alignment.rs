@@ -1,19 +1,20 @@
 //! Recognizes a header whose fields are shifted.
 //!
-//! In a double-byte character set that nobody declared, half of a character may read as a field separator. Every later
-//! field then moves by one, and MSH-10 reads as the message type: all of that sender's orders would share one control
-//! id. A separator too many or too few has the same effect.
+//! In an undeclared double-byte character set, half of a character may be read as a field separator. Every later field
+//! then moves by one, and the message type is read as MSH-10, so all of that sender's orders would share one control
+//! id. An extra or missing separator has the same effect.
 //!
 //! Four fields have a recognizable form: the time (MSH-7), the message type (MSH-9), the processing id (MSH-11) and the
-//! version (MSH-12). A header is shifted if at least two of them are found at the same distance from their places, and
-//! more than in their places. A header that merely lacks them is not.
+//! version (MSH-12). A header is shifted if at least two of them are found at the same offset from their proper
+//! positions, and more are found at that offset than in their proper positions. A header that merely lacks these fields
+//! is not shifted.
 
 use super::{Msh, MshError};
 use crate::charset::{Charset, Reading};
 
-/// Greatest shift that is looked for, in fields.
+/// The largest shift that is detected, in fields.
 const SHIFT_MAX: isize = 32;
-/// The fields that a shift can move MSH-12 to.
+/// The highest field number to which a detectable shift can move MSH-12.
 const FIELDS: usize = 12 + SHIFT_MAX as usize;
 
 impl Msh<'_> {
@@ -27,7 +28,8 @@ impl Msh<'_> {
         if in_place > 2 {
             return Ok(());
         }
-        // A separator within MSH-10 itself, or a missing MSH-10, moves only the two fields behind it.
+        // A separator within MSH-10 itself, or a missing MSH-10, shifts only MSH-11 and MSH-12. A tie between shifted
+        // and unshifted fields can therefore be a shift too.
         let is_shifted = |shift: &isize| {
             let found = forms.found_at(*shift);
             let hits_control_id = *shift == -1 || *shift > 0 && !is_plain(self.field(10));
@@ -40,8 +42,9 @@ impl Msh<'_> {
         }
     }
 
-    /// Finds a character set in which a shifted header has its fields in place, so that a refusal can name the true
-    /// control id. The guess is not good enough to accept the message: the sets differ in the rest of it.
+    /// Finds a character set in which a shifted header's fields are aligned, so that a refusal can name the true
+    /// control id. The guess is not good enough to accept the message, because several sets may fit the header and
+    /// decode the rest differently.
     pub fn aligning_charset(&self) -> Option<Charset> {
         let readings = Reading::MULTIPLE_BYTES.into_iter().chain([Reading::Bytes]);
         let mut charsets = readings.map(|reading| Charset {
@@ -55,7 +58,7 @@ impl Msh<'_> {
     }
 }
 
-/// The first component of each field, by field number.
+/// The first component of each MSH field, indexed by field number.
 struct Forms<'a>([&'a [u8]; FIELDS + 1]);
 
 impl<'a> Forms<'a> {
@@ -68,7 +71,7 @@ impl<'a> Forms<'a> {
         Self(firsts)
     }
 
-    /// Counts the recognizable fields that are `shift` fields behind their places.
+    /// Counts how many of MSH-7, MSH-9, MSH-11 and MSH-12 have their expected form when read `shift` positions later.
     fn found_at(&self, shift: isize) -> usize {
         let at = |number: usize| self.0[number.saturating_add_signed(shift)];
         let found = [

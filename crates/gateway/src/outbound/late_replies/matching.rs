@@ -1,35 +1,39 @@
-//! Decides which of the messages that await a reply a late one means.
+//! Decides to which of the messages that await a reply a late reply refers.
 
 use ordo_client::proto::{AwaitedReply, AwaitingMessage, AwaitingMessages, ReplyQuery};
 
 use super::{Evidence, Hint, LateReply, WITHDRAWN};
 use crate::config::SendConfig;
 
-/// Lookups for a reply whose message the cluster does not await: its acknowledgment may be under way. That is about 13 s.
+/// Maximum number of lookups for a late reply, which take about 13 s in total. A reply can overtake the gateway's
+/// acknowledgment of its message, so the cluster may not list the message at first.
 pub(super) const LOOKUPS_MAX: u32 = 12;
-/// Lookups after which the acknowledgments that were under way when a reply came are usually committed.
+/// The number of lookups after which the acknowledgments that were in flight when a late reply arrived are usually
+/// committed.
 pub(super) const LOOKUPS_SETTLED: u32 = 4;
 
+/// The result of matching a late reply to the messages that await one.
 #[derive(Debug, PartialEq)]
 pub(super) enum Meaning {
-    /// It is too early to say.
+    /// Nothing can be decided yet, so the reply has to be looked up again.
     Open,
     One(AwaitingMessage),
-    /// One of these or of some others, the likeliest first.
+    /// The reply is ambiguous. These are the candidates, the likeliest first; there may be others that the cluster did
+    /// not list.
     Several(Vec<AwaitingMessage>),
     Repetition,
     Unknown,
 }
 
-/// What the cluster says of the message to which a reply's connection points.
+/// The state in the cluster of the message to which a late reply probably refers, judging by the reply's connection.
 #[derive(Clone, Copy, PartialEq)]
 enum Hinted {
-    /// There is no such message.
+    /// The connection suggests no message.
     None,
     Listed,
-    /// Its acknowledgment may be under way.
+    /// The cluster does not list the message yet, but the gateway's acknowledgment of it may still be in flight.
     Expected,
-    /// It awaits no reply.
+    /// The message awaits no further reply.
     Finished,
 }
 
@@ -70,18 +74,23 @@ impl LateReply {
         }
     }
 
-    /// Returns true if the cluster or the connection knows that an operator has withdrawn a message.
+    /// Returns true if an operator has skipped or canceled `message`, according to the cluster or to the reply's
+    /// connection.
     pub(super) fn is_for_withdrawn(&self, message: &AwaitingMessage) -> bool {
         let is_hinted = |hint: &Hint| hint.is_withdrawn && is_same(&hint.message, message);
         is_withdrawn(message) || self.hint.as_ref().is_some_and(is_hinted)
     }
 
+    /// Returns true if the reply is addressed (MSH-5 and MSH-6) to the sender of `message`.
     fn names(&self, message: &AwaitingMessage) -> bool {
         self.reply.addressee != 0 && key(message).sender_hash == self.reply.addressee
     }
 
-    /// Keeps the messages with the best evidence, the likeliest first. `address_of` is `None` for a message whose receiver
-    /// cannot have sent the reply.
+    /// Narrows the candidates in `found` to those with the best evidence, and sorts the likeliest first. `address_of`
+    /// returns the address of a message's receiver, or `None` if that receiver cannot have sent the reply.
+    ///
+    /// A message that the reply's connection identifies beyond doubt wins. Otherwise the reply's own sender and
+    /// addressee (MSH-3 to MSH-6) select among the candidates.
     pub(super) fn narrow<'a>(
         &mut self,
         found: &mut AwaitingMessages,
@@ -89,11 +98,12 @@ impl LateReply {
         address_of: impl Fn(&AwaitingMessage) -> Option<&'a str>,
     ) {
         let messages = &mut found.messages;
-        // The cluster lists the named ones first.
+        // The cluster lists the messages of the reply's addressee first. If the last entry has another sender, none of
+        // the addressee's messages was cut off the list.
         let has_all_named = messages.last().is_some_and(|last| !self.names(last));
         messages.retain(|message| address_of(message).is_some());
         let all = messages.clone();
-        // A copy stands in for its overdue original.
+        // If a message was resent after its reply became overdue, only the copy remains a candidate.
         messages.retain(|message| {
             let is_copy = |other: &AwaitingMessage| {
                 is_same_destination(other, message)
@@ -113,7 +123,8 @@ impl LateReply {
             let owing: Vec<_> = owed.map(&address_of).collect();
             messages.retain(|message| owing.is_empty() || owing.contains(&address_of(message)));
         }
-        // If its commit named somebody else, this addressee is not one that the receiver puts into all replies.
+        // The addressee is evidence only if the receiver does not put the same one into all replies. A message whose
+        // commit was addressed to somebody else shows that.
         let is_singled_out = |message| self.names(message) && !key(message).is_addressed;
         if messages.iter().any(is_singled_out) {
             messages.retain(|message| self.names(message));
@@ -129,7 +140,8 @@ impl LateReply {
                         && self.names(message)
                         && hint.addressee.is_some() == key(message).is_addressed
                 });
-            // Once one of several look-alike replies was only counted, the others have to be counted too.
+            // Once an ambiguous reply was counted without being matched, the remaining replies of that group must be
+            // counted too, even with good evidence, so that the last one ends all their waits.
             let is_counting = messages
                 .iter()
                 .any(|message| message.is_doubtful && message.is_owed && !message.is_overdue);
@@ -146,7 +158,8 @@ impl LateReply {
                 messages.sort_by_key(|message| !is_hinted(message));
             }
         } else if lookups > LOOKUPS_SETTLED && !has_named && !messages.is_empty() {
-            // A message that appears only at the last lookup has had no time for its own reply.
+            // Only the candidates that appeared first are kept. A message that appears only at the last lookup is no
+            // candidate, because its own reply has had no time to arrive.
             if lookups >= LOOKUPS_MAX {
                 self.latecomers.get_or_insert_default();
             }
@@ -155,8 +168,10 @@ impl LateReply {
         }
     }
 
-    /// Decides about the [narrowed](Self::narrow) messages. `is_alone` says that the receiver gets only one interface.
-    /// The first row that fits applies; `tests.rs` has an example for each.
+    /// Decides to which of the [narrowed](Self::narrow) candidates the reply refers. `is_alone` is true if the receiver
+    /// gets the messages of only one interface.
+    ///
+    /// The first arm of the final `match` that fits applies, and `tests.rs` has an example for each.
     pub(super) fn meaning(&self, found: AwaitingMessages, lookups: u32, is_alone: bool) -> Meaning {
         let AwaitingMessages { mut messages, more } = found;
         let hint = self.hint.as_ref();
@@ -186,13 +201,15 @@ impl LateReply {
         let may_wait = lookups < LOOKUPS_MAX;
         let own = hint.map(|hint| hint.message.clone());
         match (hinted, &messages[..], own) {
-            // The acknowledgment of its own message may be under way.
+            // The gateway's acknowledgment of the reply's message may still be in flight, so the cluster does not list
+            // it yet.
             (Hinted::Expected, ..) if may_wait && !more => Meaning::Open,
             (Hinted::None, [], _) if may_wait => Meaning::Open,
             (Hinted::None, [], _) => Meaning::Unknown,
-            // So may that of another interface's message with this control id.
+            // Another interface may have a message with this control id whose acknowledgment is still in flight.
             _ if !is_alone && !is_plain && lookups < LOOKUPS_SETTLED => Meaning::Open,
-            // The message may have been written after the reply came. If so, its own reply ends its wait first.
+            // A candidate that appeared late may have been written after this reply arrived. If so, the candidate's own
+            // reply removes it before the last lookup.
             _ if !is_alone && self.latecomers.is_some() && may_wait => Meaning::Open,
             (Hinted::Expected, _, Some(own)) if more => {
                 messages.insert(0, own);
@@ -208,10 +225,11 @@ impl LateReply {
     }
 }
 
-/// Counts a reply against the messages that it may mean, and returns for each whether its wait ends.
+/// Counts a reply against its candidate messages, and returns for each candidate how its wait for a reply changes.
 ///
-/// Owed replies that cannot be told apart end their waits together, with the last of them. For example, wards A and B both
-/// wait for a reply to id 7. The first reply only marks A's message as doubtful, and the second ends both waits.
+/// If several owed replies cannot be told apart, all waits end together with the last reply. For example, wards A and B
+/// both wait for a reply to control id 7. The first reply only marks A's message as doubtful, and the second ends both
+/// waits.
 pub(super) fn count(messages: &[AwaitingMessage]) -> Vec<Counted> {
     let mut uncounted = (0..messages.len())
         .filter(|place| messages[*place].is_owed && !messages[*place].is_doubtful);
@@ -230,10 +248,12 @@ pub(super) fn count(messages: &[AwaitingMessage]) -> Vec<Counted> {
     messages.iter().enumerate().map(count).collect()
 }
 
+/// How a late reply changes a candidate message's wait for a reply.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Counted {
     Unchanged,
-    /// A reply may have been its own, so it gets none in its history.
+    /// The message keeps waiting, but the ambiguous reply may have been meant for it. No later reply is therefore
+    /// recorded in the message's history.
     Doubtful,
     Closed,
 }

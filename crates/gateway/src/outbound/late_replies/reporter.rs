@@ -1,4 +1,4 @@
-//! Looks late replies up in the cluster, and records what they mean.
+//! Matches late replies to their messages through lookups in the cluster, and records the results there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,14 +27,17 @@ use crate::outbound::reply::Reply;
 use crate::refusals::{Refusals, Refused};
 use crate::refused_frames::RefusedFrames;
 
-/// Replies at once. The cluster recognizes a repeated report of an unmatched rejection among the last 64.
+/// Maximum number of late replies in one batch. The cluster deduplicates reports of unmatched rejections only among the
+/// last 64.
 const BATCH_MAX: usize = 64;
-/// Time for the remaining replies after the abort.
+/// Time that the reporter gets for the remaining replies after the gateway's shutdown timeout has expired.
 const END_MAX: Duration = Duration::from_secs(1);
+/// The first feature level at which the cluster tracks the replies that receivers owe.
 const TRACKING_LEVEL: u32 = 7;
 
+/// The task that matches the queued late replies to their messages, and records them in the cluster.
 pub(crate) struct Reporter {
-    /// The gateway's tables for MLLP.
+    /// The gateway's `[[send]]` tables that use MLLP.
     pub(crate) tables: Vec<Arc<SendConfig>>,
     /// Time after which an owed reply is overdue.
     pub(crate) reply_within: Duration,
@@ -47,10 +50,10 @@ pub(crate) struct Reporter {
 
 type Queue = mpsc::UnboundedReceiver<Queued>;
 
-/// The replies that the reporter has taken up.
+/// The late replies that the reporter has taken from the channel and not yet finished.
 #[derive(Default)]
 struct Backlog {
-    /// By the time of their next lookup.
+    /// Replies keyed by the time of their next lookup, and by a serial number that keeps the keys unique.
     waiting: BTreeMap<(Instant, u64), Queued>,
     numbered: u64,
     batch: Vec<Queued>,
@@ -63,7 +66,8 @@ impl Backlog {
         self.waiting.insert((at, self.numbered), queued);
     }
 
-    /// Moves the replies that are due to the batch. Two for the same id take turns, so that the second sees the first.
+    /// Moves the replies whose lookup is due into `batch`. Two replies with the same control id and addressee go into
+    /// separate batches, so that the second lookup sees the effect of the first.
     fn fill_batch(&mut self, queue: &mut Queue) {
         while let Ok(queued) = queue.try_recv() {
             self.add(queued, Duration::ZERO);
@@ -81,7 +85,7 @@ impl Backlog {
 }
 
 impl Reporter {
-    /// Returns the queue's input, and the task.
+    /// Returns the handle for queueing late replies, and the future that processes them.
     pub(crate) fn start(self) -> (LateReplies, impl Future<Output = ()>) {
         self.metrics.dropped_replies(0, 0);
         let (sender, queue) = mpsc::unbounded_channel();
@@ -97,7 +101,8 @@ impl Reporter {
 
     async fn run(self, mut queue: Queue) {
         let mut backlog = Backlog::default();
-        // The senders end at the abort, and may add their last replies then.
+        // The `[[send]]` tasks end at the abort and may queue their last replies then, so the reporter runs slightly
+        // longer.
         let aborted = async {
             self.abort.cancelled().await;
             sleep(END_MAX).await;
@@ -108,7 +113,7 @@ impl Reporter {
             () = aborted => {}
         }
         backlog.fill_batch(&mut queue);
-        // A listener has stored the others.
+        // A rejection that arrived at a listener is not lost, because the listener has stored it as a message.
         let is_lost = |late: &LateReply| late.origin.is_some() && late.reply.ack.is_rejection();
         let left = backlog.waiting.values().chain(&backlog.batch);
         let rejections = left.filter(|queued| is_lost(&queued.late)).count() as u64;
@@ -121,7 +126,7 @@ impl Reporter {
         }
     }
 
-    /// Says what an older cluster lacks. Never returns.
+    /// Logs a warning if the cluster's feature level is too low to track late replies. Never returns.
     async fn check_level(&self) {
         let admin = self.cluster.admin();
         if !self.tables.is_empty()
@@ -152,7 +157,7 @@ impl Reporter {
             let batch = &backlog.batch;
             let queries: Vec<_> = batch.iter().map(|queued| queued.late.query()).collect();
             let admin = self.cluster.admin();
-            // Nodes before version 0.6 await nothing.
+            // Nodes before version 0.6 track no replies, so a refused lookup counts as finding nothing.
             let results = persistently(|| admin.find_awaited_replies(queries.clone()));
             let mut results = results.await.unwrap_or_default();
             results.resize_with(queries.len(), Default::default);
@@ -167,7 +172,8 @@ impl Reporter {
             let are_done = join_all(reports).await;
             let batch = std::mem::take(&mut backlog.batch);
             for (mut queued, is_done) in batch.into_iter().zip(are_done) {
-                // Most replies that a listener cannot match at once are only passing through.
+                // Most replies that a listener receives and that match nothing at once are ordinary messages in
+                // transit. The listener therefore waits for only one lookup, or for a few if the reply is a rejection.
                 if !queued.late.reply.ack.is_rejection() || queued.lookups >= LOOKUPS_SETTLED {
                     queued.listener = None;
                 }
@@ -179,7 +185,8 @@ impl Reporter {
         }
     }
 
-    /// Returns false if the reply has to be looked up again.
+    /// Matches a late reply to the candidates in `found`, and records the result in the cluster. Returns false if the
+    /// reply has to be looked up again.
     async fn report(&self, queued: &mut Queued, mut found: AwaitingMessages) -> bool {
         let lookups = queued.lookups;
         let late = &mut queued.late;
@@ -189,7 +196,8 @@ impl Reporter {
         let table_of =
             |message: &AwaitingMessage| tables.iter().copied().find(|table| covers(table, message));
         late.narrow(&mut found, lookups, |message| {
-            // An earlier receiver of the destination may owe the reply, whatever is set for the present one.
+            // An owed reply matches even with `application_replies = false`, because an earlier receiver of the
+            // destination may owe it.
             let may_take = |table: &&SendConfig| {
                 address.is_some() || message.is_owed || table.application_replies != Some(false)
             };
@@ -258,6 +266,7 @@ impl Reporter {
         true
     }
 
+    /// Records a late reply in the history of its message.
     async fn note(
         &self,
         reply: &Reply,
@@ -303,7 +312,8 @@ impl Reporter {
         }
     }
 
-    /// Counts a rejection at the destination, and keeps it as refused frames are kept.
+    /// Logs a rejection that could not be recorded for any message, counts it at the destination, and stores the reply
+    /// like a refused frame. Does nothing for an acceptance.
     async fn report_unmatched(&self, reply: &Reply, to: &SendConfig, interface: &str) {
         if !reply.is_rejection(to) {
             return;
@@ -313,7 +323,7 @@ impl Reporter {
         let code = reply.ack.code;
         tracing::error!(interface, destination, address, %code, "the receiver sent a rejection that matches no message; check at the receiver which one it refused");
         self.metrics.unmatched_rejection(interface);
-        // The list of refusals has none of a receiver's words.
+        // This reason goes into the list of refusals, which must not contain text from the receiver.
         let reason =
             format!("a rejection ({code}) from destination {destination} matches no message");
         let mut refused = Refused::now(interface, address, &reply.ack.control_id, &reason);

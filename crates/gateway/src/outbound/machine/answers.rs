@@ -1,4 +1,5 @@
-//! Turns the end of a try into the answer to the cluster. The receiver's own words go there, and into no log.
+//! Turns the result of a try into the answer to the cluster. Text from the receiver may contain patient data, so it
+//! goes into the answer but never into a log.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -17,28 +18,35 @@ use crate::outbound::late_replies::WITHDRAWN;
 use crate::outbound::reply::{Reply, id_hash};
 use crate::outbound::{millis, with_address};
 
-/// Time for which an internal error counts as an outage although only one message has had it.
+/// Time for which an internal error of the receiver (code 206 or 207) counts as an outage, although only one message
+/// has had it.
 const SUSPECT_FOR: Duration = Duration::from_secs(300);
-/// Longest pause meanwhile, so that this time is kept to.
+/// Maximum pause between the tries of a message whose internal error counts as an outage, so that a long backoff does
+/// not overshoot `SUSPECT_FOR`.
 const SUSPECT_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A pause with less than this left is not worth ending.
+/// When the receiver is available again, suspended interfaces are resumed early only if more than this remains of their
+/// pause.
 const RESUMED_FROM: Duration = Duration::from_secs(2);
 const REPEATED_TOO_OFTEN: &str = "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts";
 const HELD_AFTER_COMMIT: &str = "the receiver committed a message (CA) but sent no application acknowledgement; the message is held until one arrives or an operator acts (see `ordo held`)";
 
-/// What a try without a reply means for its message.
+/// Whether the message of a failed try may have reached the receiver, and what follows from that.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// It cannot have reached the receiver.
+    /// The receiver cannot have taken the message, so the next try is not a repeat.
     Unsent,
-    /// It may have, so the next try is a repeat.
+    /// The message may have reached the receiver, so the next try is a repeat.
     Sent,
-    /// It may have, and is not sent again until an operator decides.
+    /// The message may have reached the receiver, and is not sent again until an operator decides.
     Held,
 }
 
 impl Machine {
-    /// Answers with the receiver's reply, or with its silence.
+    /// Settles an interface's message: answers the cluster according to the receiver's `reply`, where `None` is silence
+    /// that counts as acceptance.
+    ///
+    /// After only a commit or silence, the receiver may not have processed the message yet. The interface is then bound
+    /// to the connection, so that its next message cannot overtake on another one.
     pub(super) fn settle(&mut self, id: InterfaceId, reply: Option<Reply>) {
         let interface = &mut self.interfaces[id];
         let Some((job, flight)) = interface.job.take().zip(interface.flight.take()) else {
@@ -92,7 +100,8 @@ impl Machine {
         }
     }
 
-    /// Takes a skip marker. If its message was written, returns what keeps a reply to that from being taken for another's.
+    /// Handles a skip marker. If the skipped message was already written and is unanswered, returns a record for the
+    /// acknowledgment, with which the cluster keeps a late reply from being matched to another message.
     pub fn skip(&mut self, id: InterfaceId, position: Position) -> Option<ReceiverReply> {
         self.keep_listening(id);
         self.withdraw(id);
@@ -109,7 +118,8 @@ impl Machine {
         })
     }
 
-    /// What the cluster has to keep so that any gateway can match the application's reply.
+    /// Returns the record that the cluster must keep so that any gateway can match a later application reply to this
+    /// message. `None` if no such reply can come, or if the cluster does not track replies.
     fn awaited_after(
         &self,
         id: InterfaceId,
@@ -126,12 +136,13 @@ impl Machine {
             Follows::Requested => millis(self.limits.ack_max),
             Follows::Perhaps | Follows::Never => 0,
         };
-        // The receiver will cut or pad the id as it has in the commit.
+        // The receiver will truncate or pad the control id in the application reply as it did in the commit.
         let id_written = match commit {
             Some(commit) if !self.receiver.is_nameless => &commit.ack.control_id[..],
             _ => &header.id,
         };
-        // What has had no reply, and asks for none, is no rival for a reply that names another sender.
+        // With `is_addressed`, the message is no candidate for replies that are addressed to another sender. That also
+        // suits a message that got no reply and asks for none, if the receiver addresses its replies.
         let is_addressed = match commit {
             Some(commit) => commit.addressee == header.sender,
             None => header.follows == Follows::Never && !self.receiver.addressed.is_empty(),
@@ -146,7 +157,8 @@ impl Machine {
             })
     }
 
-    /// Notes on its connection how a flight has ended.
+    /// Records a flight's outcome in the connection's list of recent messages, and removes the interface from those
+    /// that await a reply there.
     fn record(
         &mut self,
         id: InterfaceId,
@@ -167,7 +179,7 @@ impl Machine {
         }
         if let Some(place) = connection.awaiting.iter().position(|other| *other == id) {
             connection.awaiting.remove(place);
-            // A slow receiver gets to the later messages only now.
+            // A slow receiver starts on the later messages of this connection only now, so their timeouts restart.
             for later in &connection.awaiting[place..] {
                 if let Some(flight) = &mut self.interfaces[*later].flight {
                     flight.since = self.now;
@@ -177,6 +189,8 @@ impl Machine {
         self.mark(Row::Connection(flight.connection));
     }
 
+    /// Acknowledges a delivery to the cluster, with the details of the reply for the message's history. `reply` is
+    /// `None` if silence has settled the message.
     fn accept(
         &mut self,
         id: InterfaceId,
@@ -198,7 +212,7 @@ impl Machine {
             if reply.is_plain_acceptance() {
                 self.learn_from_acceptance(header);
             }
-            // The remark of a CA stands after a plain AA.
+            // If the final reply is a plain AA, the remark of the earlier CA is stored instead.
             let mut said = std::iter::once(reply).chain(&flight.commit);
             if let Some(remarked) = said.find(|said| !said.body.is_empty()) {
                 kept = remarked.to_proto(&self.to);
@@ -224,6 +238,8 @@ impl Machine {
         self.emit(Output::Accept(id, note, kept));
     }
 
+    /// Answers the cluster after a negative reply, as `on_ae` or `on_ar` says. By default, AR and CR reject the message
+    /// and AE and CE retry it, unless error code 206 or 207 indicates an outage.
     fn refuse(&mut self, id: InterfaceId, job: &Job, reply: &Reply, flight: &Flight) {
         let mut pause_max = self.limits.pause_max;
         let meaning = match (reply.verdict(&self.to), self.to.on_ae, self.to.on_ar) {
@@ -244,7 +260,7 @@ impl Machine {
             OnReply::Unavailable => {
                 let address = &self.to.address;
                 let reason = format!("{address}: message #{sequence}: {}", reply.sentence());
-                // It has said that it did not take the message, so sending it again is no repeat.
+                // The receiver has said that it did not take the message, so the next try is not a repeat.
                 let after = self.count_failure(id, job, Failure::Unsent);
                 Answer::unavailable(after.min(pause_max), reason)
             }
@@ -261,14 +277,18 @@ impl Machine {
         self.emit(Output::Answer(id, answer, Some(kept)));
     }
 
-    /// Counts an internal error, and returns true if it may be an outage. It is the message's fault if the receiver has
-    /// accepted another one since the last try, or if no other message has had the error for five minutes.
+    /// Records an internal error (code 206 or 207) for a message, and returns true if the error may be an outage of the
+    /// receiver.
+    ///
+    /// The message itself is at fault if the receiver has accepted another message since this message's previous error,
+    /// or if this is the only message with the error and five minutes have passed.
     fn count_internal_error(&mut self, id: InterfaceId, job: &Job, reply: &Reply) -> bool {
         let interface = &mut *self.interfaces[id];
         let errors = &mut interface.tries.internal_errors;
         let (first, last) = errors.unwrap_or((self.now, self.now));
         *errors = Some((first, self.now));
-        // The gateway before this one may have given up the first such message.
+        // If the previous message failed under another gateway, it may have had the same error. This message then does
+        // not count as the only one.
         let is_first = self.address.note_error(job.position, self.now).is_some()
             && (interface.tries.has_predecessor || !interface.update.has_failed_last);
         if self.address.has_accepted_after(last) || (is_first && self.now >= first + SUSPECT_FOR) {
@@ -279,7 +299,8 @@ impl Machine {
         true
     }
 
-    /// Answers a try that got no reply.
+    /// Answers `Unavailable` for a try that got no reply. After `repeats_max` tries that may have reached the receiver,
+    /// also logs an error once, and holds the destination if `hold_after_repeats` is set.
     pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, mut failure: Failure) {
         let sent = failure != Failure::Unsent;
         log!(warn, self, id, sent, reason, "the receiver is unavailable");
@@ -298,7 +319,9 @@ impl Machine {
         self.report(id, with_address(&self.to.address, reason), failure);
     }
 
-    /// Holds a message that the receiver has committed, and whose application owes the reply that would settle it.
+    /// Holds the destination for a message that the receiver has committed, but whose awaited application reply has not
+    /// come. The receiver has stored the message, so it must not be sent again automatically. `what` completes the
+    /// reason.
     pub(super) fn hold_committed(&mut self, id: InterfaceId, what: &str) {
         let interface = &mut self.interfaces[id];
         interface.tries.repeats_waited = u32::MAX;
@@ -310,18 +333,19 @@ impl Machine {
         self.report(id, reason, Failure::Held);
     }
 
-    /// Answers a delivery for which there is no connection.
+    /// Answers `Unavailable` for a delivery that was not sent because the receiver is unreachable.
     pub(super) fn pause(&mut self, id: InterfaceId, reason: &str) {
         let job = self.interfaces[id].job.as_ref();
         let has_breaker = job.is_some_and(|job| job.has_breaker);
         let after = self.report(id, with_address(&self.to.address, reason), Failure::Unsent);
-        // With the breaker, it is the leader that resumes the interface.
+        // With the circuit breaker, the leader resumes the interface after the outage. Otherwise the gateway has to.
         if !has_breaker {
             self.receiver.paused_until = self.receiver.paused_until.max(Some(self.now + after));
         }
     }
 
-    /// Answers that the receiver is unavailable, and returns the pause.
+    /// Ends an interface's current try by answering `Unavailable`, and returns the pause that the answer asks for. The
+    /// flight is kept, so that a reply which still arrives can settle the message.
     fn report(&mut self, id: InterfaceId, reason: String, failure: Failure) -> Duration {
         let Some(job) = self.interfaces[id].job.take() else {
             return Duration::ZERO;
@@ -344,6 +368,8 @@ impl Machine {
         after
     }
 
+    /// Records that the receiver has accepted or refused a message. Resets the interface's backoff, and resumes the
+    /// interfaces that were suspended while the receiver was unreachable.
     fn answers_again(&mut self, id: InterfaceId) {
         self.receiver.answers += 1;
         if std::mem::take(&mut self.interfaces[id].failures) > 0 {
@@ -354,7 +380,7 @@ impl Machine {
         }
     }
 
-    /// Counts a failure, and returns the pause after it.
+    /// Counts a failed try, and returns the pause before the next try.
     fn count_failure(&mut self, id: InterfaceId, job: &Job, failure: Failure) -> Duration {
         let backoff = self.backoff();
         let interface = &mut self.interfaces[id];

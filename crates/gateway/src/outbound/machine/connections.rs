@@ -1,5 +1,6 @@
-//! The scheduler: opens, shares and closes connections. A single interface, `"shared"`, a pool and `"each"` differ in their
-//! capacity, and in whether an interface gets a new connection while another one is free.
+//! The scheduler: opens, shares and closes connections. A single interface, `"shared"`, a pool and `"each"` use the
+//! same code. They differ only in their capacity, and in whether an interface gets a new connection while another
+//! connection is free.
 
 use std::time::Duration;
 
@@ -16,38 +17,49 @@ use crate::config::Replies;
 use crate::outbound::BEGIN_AGAIN;
 use crate::outbound::socket::{End, ROUND_TRIP_MAX};
 
-/// Connections that are being opened at once.
+/// Maximum number of connections that are being opened at the same time.
 const DIALING_MAX: usize = 128;
-/// Half-closed connections beyond the capacity. They take reserved file descriptors.
+/// Maximum number of half-closed connections that wait for the reply to a skipped or canceled message. They do not
+/// count toward the capacity, and use reserved file descriptors.
 const PARTED_MAX: usize = 16;
-/// Messages without a reply on one connection.
+/// Maximum number of unanswered messages on one connection.
 const AWAITING_MAX: usize = 4;
-/// Messages that a connection remembers; if their replies are pending; and if the cluster does not keep those.
+/// The number of recent messages that a connection normally remembers, in order to match replies.
 const RECENT_MAX: usize = 16;
+/// The number of recent messages that a connection remembers while they may still get an application reply.
 const PENDING_MAX: usize = 64;
+/// Replaces `PENDING_MAX` if the cluster does not track awaited replies, so that only the connection can match them.
 const UNTRACKED_MAX: usize = 1_024;
-/// Time after a reply within which receivers that want one connection for each message close it.
+/// A receiver that closes a connection within this time after a reply is assumed to want one connection for each
+/// message. Also the pause before a message tries a busy connection again.
 const SHORTLY: Duration = Duration::from_secs(1);
-/// A suspect message gets a working connection at every so many tries, in case the receiver serves no new one.
+/// A message whose connection broke is retried on new connections. Whenever its count of failures is a multiple of
+/// this, an existing connection may be used instead, in case the receiver serves no new ones.
 const SUSPECT_TRIES: u32 = 4;
 const REPLACED: &str = "no acknowledgement before the connection was replaced";
 
-/// Whether a reply to a message could be told from all others on a connection.
+/// Whether a message may be written to a given connection, which requires that its reply cannot be confused with
+/// another.
 enum Fit {
+    /// The message may be written from this time on.
     From(Instant),
-    /// Not while another interface waits there.
+    /// The message needs another connection, but this one cannot be replaced while an interface waits for a reply on
+    /// it.
     Busy,
+    /// The connection has to be replaced.
     Never,
 }
 
 impl Machine {
+    /// Handles a completed handshake. The connection stays in `Dialing` until its probation, if any, is over.
     pub fn connected(&mut self, id: ConnectionId) {
         self.connection(id).connected_at = Some(self.now);
         self.connection(id).last_dialed_with = self.numbered;
         self.mark(Row::Connection(id));
     }
 
-    /// The socket has written its message, or has found that it may not be begun.
+    /// Handles the result of a write. If `is_written`, the wait for the reply begins, and the message joins the
+    /// connection's recent messages. Otherwise the grant or a hold forbade the write, which is retried after a pause.
     pub fn wrote(&mut self, id: ConnectionId, is_written: bool) {
         let now = self.now;
         self.mark(Row::Connection(id));
@@ -76,7 +88,8 @@ impl Machine {
             interface.tries.orphaned_at = None;
             interface.tries.unanswered = Some(sent.job.header.clone());
             interface.tries.repeats_waited = flight.job.repeats;
-            // The write may have taken minutes.
+            // The write may have taken minutes. If the deadline for reporting a delay has passed meanwhile, it restarts
+            // now.
             let late_at = now + self.limits.ack;
             let earlier = interface.late_at.filter(|at| *at > now);
             interface.late_at = Some(earlier.map_or(late_at, |at| at.min(late_at)));
@@ -104,7 +117,8 @@ impl Machine {
         connection.recent.push_back(sent);
     }
 
-    /// The receiver's TCP has acknowledged the messages that were written. Its silence counts from now on.
+    /// Handles the notice that the receiver's TCP has acknowledged all written messages. Their reply timeouts restart
+    /// now.
     pub fn transmitted(&mut self, id: ConnectionId) {
         for owner in self.connection(id).awaiting.clone() {
             if let Some(flight) = &mut self.interfaces[owner].flight
@@ -116,7 +130,25 @@ impl Machine {
         }
     }
 
-    /// The socket has ended, or was never connected.
+    /// Handles the end of a connection, or a failure to connect, and decides about every message that depended on the
+    /// connection. `interrupted` is set if a message was only partly written, and holds the frames that arrived during
+    /// that write.
+    ///
+    /// A message that may have reached the receiver must count as a repeat when sent again, and any other message must
+    /// not. The rules are:
+    /// - The frames in `interrupted` come first, because a receiver may reject a message before reading to the end.
+    /// - A message that was written in full and awaits a reply usually fails as sent; `interrupt_flight` has the
+    ///   exceptions. If the receiver had replied on this connection and the gateway did not close it, the message is
+    ///   suspected of breaking connections, and is retried on a new one.
+    /// - A partly written message fails as unsent. So does a message whose write had not begun, if the connection never
+    ///   had a reply. If the connection had worked, that message goes to another connection without counting as a
+    ///   failure.
+    /// - Application replies that are still outstanding may now arrive on any connection.
+    /// - Interfaces that were queued for the connection are scheduled again. If the connection ended unused and no
+    ///   other connection is healthy, that is an outage, and all waiting interfaces are answered `Unavailable`.
+    ///
+    /// For example, a connection breaks on which message 7 of interface A awaits its reply, while message 3 of
+    /// interface B is half written. Both are answered `Unavailable`, but only the next try of message 7 is a repeat.
     pub fn ended(&mut self, id: ConnectionId, mut end: End, interrupted: Option<&[Bytes]>) {
         for frame in interrupted.unwrap_or_default() {
             self.received_while_writing(id, frame);
@@ -143,7 +175,7 @@ impl Machine {
         {
             self.interfaces[sent.interface].flight = None;
             if interrupted.is_some() || !has_worked {
-                // No receiver takes a frame without its end as a message.
+                // No receiver accepts an incomplete frame, so the next try is not a repeat.
                 self.fail(sent.interface, reason, Failure::Unsent);
             }
             self.mark(Row::Interface(sent.interface));
@@ -163,7 +195,8 @@ impl Machine {
         self.requeue(connection, is_unused.then_some(reason));
     }
 
-    /// Learns from a connection that the receiver has closed shortly after a reply.
+    /// Records that the receiver closes connections shortly after a reply, and after which kind of reply. Later
+    /// messages then wait for that close instead of being written to a connection that is about to end.
     fn learn_from_close(&mut self, connection: &Connection) {
         self.receiver.closes_after = Some(ClosesAfter::AnyReply);
         if connection.count <= 2
@@ -177,8 +210,9 @@ impl Machine {
         }
     }
 
-    /// Finds another place for the interfaces that waited for a connection which has ended. `refusal` is set if the
-    /// receiver has ended it before any message. Unless another connection is healthy, that is an outage.
+    /// Reschedules the interfaces that were queued for a connection which has ended. `refusal` is the reason if the
+    /// connection failed before it carried any message. If no other connection is healthy, such a failure is an outage,
+    /// and every waiting interface is answered `Unavailable`.
     fn requeue(&mut self, connection: Connection, refusal: Option<&str>) {
         let outage = if self.healthy.is_empty() {
             refusal
@@ -187,7 +221,7 @@ impl Machine {
         };
         let mut waiting = connection.queue;
         if let Some(reason) = outage {
-            // One attempt speaks for all that wait, so that each shows the outage.
+            // One failed connection attempt counts for all waiting interfaces, so that each of them shows the outage.
             waiting.append(&mut self.queue);
             let user = connection.user;
             log!(warn, self, user, reason, "the receiver is unavailable");
@@ -217,9 +251,10 @@ impl Machine {
         self.emit(Output::Close(id));
     }
 
-    /// Closes a drained connection, or only the gateway's side of it while a reply may still come.
+    /// Closes a connection that has been drained. The connection is only half-closed if a reply may still arrive: the
+    /// reply to a skipped or canceled message, or a reply to another connection's message.
     fn retire(&mut self, id: ConnectionId) {
-        // Some receivers reply on their newest connection, whichever brought the message.
+        // Some receivers reply on their newest connection, whichever connection brought the message.
         let awaits_reply =
             |(other, row): (&ConnectionId, &Connection)| *other != id && !row.bound.is_empty();
         let may_get_stray = self.commits()
@@ -249,7 +284,9 @@ impl Machine {
         self.mark(Row::Connection(id));
     }
 
-    /// The time until which a reply to a skipped or canceled message is worth recording.
+    /// Returns the time until which a connection should be read for the reply to a skipped or canceled message:
+    /// `ack_ms_max` after the write began. `None` if there is no such message, or if the connection cannot be kept for
+    /// it.
     fn withdrawn_reply_due_at(&self, id: ConnectionId) -> Option<Instant> {
         let connection = &self.connections[&id];
         let is_open = |sent: &&Sent| sent.is_withdrawn && sent.outcome == Outcome::Unanswered;
@@ -264,7 +301,8 @@ impl Machine {
         (is_possible && self.now < due_at).then_some(due_at)
     }
 
-    /// Closes a half-closed connection when its reply has come, or its time is up. A receiver need not close its side.
+    /// Closes a half-closed connection once the expected reply has arrived or `until` has passed. The gateway cannot
+    /// wait for the receiver to close its side, which may never happen.
     fn examine_half_closed(&mut self, id: ConnectionId, until: Instant) {
         let is_done = self.parted.contains(&id) && self.withdrawn_reply_due_at(id).is_none();
         if is_done || self.reach_or_wake_at(until, Row::Connection(id)) {
@@ -272,6 +310,7 @@ impl Machine {
         }
     }
 
+    /// Stops using a connection for new messages. The connection is closed once no reply is expected on it.
     pub(super) fn drain(&mut self, id: ConnectionId) {
         match self.connection(id).phase {
             Phase::Dialing => self.close(id, REPLACED),
@@ -284,7 +323,8 @@ impl Machine {
         }
     }
 
-    /// Frees the connection of a flight. One that has been silent ever since takes no further message.
+    /// Stops waiting for the reply to an interface's flight on its connection. If the receiver has answered neither
+    /// that message nor a later one there, the connection is marked as spent and takes no further message.
     pub(super) fn stop_awaiting(&mut self, id: InterfaceId) {
         if let Some(flight) = &self.interfaces[id].flight
             && let Some(connection) = self.connections.get_mut(&flight.connection)
@@ -301,6 +341,7 @@ impl Machine {
         }
     }
 
+    /// Removes a connection from the `healthy` and `free` sets.
     fn unlist(&mut self, id: ConnectionId) {
         self.healthy.remove(&id);
         if let Some((rank, since)) = self.connection(id).free.take() {
@@ -318,7 +359,15 @@ impl Machine {
         self.mark(Row::Connection(id));
     }
 
-    /// Finds a connection for the first interface in the queue. Returns false if that has to wait.
+    /// Assigns a connection to the first interface in the machine's queue. Returns false if the queue is empty or that
+    /// interface has to wait.
+    ///
+    /// The order of preference is:
+    /// 1. An unused trial connection, unless the message is a repeat that is not suspected of breaking connections.
+    /// 2. The best free connection, if it is healthy and unused. In a pool it may be a used one, provided that no
+    ///    interface is bound to it and the message has not timed out or broken a connection.
+    /// 3. A new connection, if the capacity and the pool limit allow one.
+    /// 4. Any free connection, but a stalled one only if no connection is healthy or being opened.
     pub(super) fn dispatch(&mut self) -> bool {
         let Some(&id) = self.queue.front() else {
             return false;
@@ -348,7 +397,7 @@ impl Machine {
         let prefers_new =
             !is_attractive && (self.may_dial() || (is_suspect && self.is_trial_due()));
         if !is_attractive && !prefers_new && self.is_trial_due() {
-            // No message waits for a trial, so a failed trial delays none.
+            // The trial connection is opened without assigning a message to it, so a failed trial delays no message.
             self.dial(id);
         }
         let has_better = !self.healthy.is_empty() || !self.dialing.is_empty();
@@ -365,6 +414,8 @@ impl Machine {
         true
     }
 
+    /// Derives a connection's next step from its state. Ranks the connection, and unless a write or a timely reply is
+    /// outstanding, closes it if it has drained, serves the next interface in its queue, or lists it as free.
     pub(super) fn examine_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(&id) else {
             return;
@@ -431,7 +482,7 @@ impl Machine {
                 self.retire(id);
             }
         } else if rank == Rank::Stalled && unread.count() >= AWAITING_MAX {
-            // The receiver is not reading it.
+            // The receiver is not reading this connection, so no further message is written to it.
         } else if let Some(&next) = connection.queue.front() {
             self.serve(id, next, rank);
         } else {
@@ -440,6 +491,7 @@ impl Machine {
         }
     }
 
+    /// Returns true if a reply to an already delivered message may still arrive on this connection.
     fn may_bring_reply(&self, connection: &Connection) -> bool {
         let is_unfiled = |sent: &Sent| sent.is_pending() || connection.may_be_unread(sent);
         !connection.bound.is_empty()
@@ -447,7 +499,13 @@ impl Machine {
             && connection.recent.iter().any(is_unfiled)
     }
 
-    /// When a connection may be closed. Many receivers reply only on the connection that brought the message.
+    /// Returns the time from which a draining connection may be closed. Many receivers reply only on the connection
+    /// that brought the message, so closing too early would lose application replies.
+    ///
+    /// The wait counts from the newest binding to the connection, or from the last late reply if that is later. While a
+    /// reply may still come, the wait is `affinity_ms` for a receiver that is known to send application replies. For
+    /// other receivers it is ten times `silence_ms`, or just `silence_ms` during a shutdown or after such a wait has
+    /// expired. A connection that could still carry messages waits at least `affinity_ms`.
     fn drained_at(&self, connection: &Connection) -> Instant {
         let limits = &self.limits;
         let since = |bound: &InterfaceId| Some(self.interfaces[*bound].binding?.since);
@@ -468,7 +526,8 @@ impl Machine {
         last_bound.map_or(self.now, |since| connection.quiet_since(since) + patience)
     }
 
-    /// Returns true if a connection has been idle since another one fell silent, and can be replaced at no cost.
+    /// Returns true if a connection should be replaced as a precaution. That applies if the connection has been idle
+    /// since a message went unanswered on another one, and so may be dead too, and if closing it loses no reply.
     fn may_be_dead(&self, connection: &Connection) -> bool {
         connection.replied_at.max(connection.used_at) < self.receiver.silent_since
             && connection.awaiting.is_empty()
@@ -476,6 +535,8 @@ impl Machine {
             && self.drained_at(connection) <= self.now
     }
 
+    /// Writes the message of `next`, the first interface in a connection's queue, if `fit` allows that now. Otherwise
+    /// waits, postpones the interface, or drains the connection.
     fn serve(&mut self, id: ConnectionId, next: InterfaceId, rank: Rank) {
         let interface = &self.interfaces[next];
         let may_send =
@@ -495,6 +556,17 @@ impl Machine {
         self.mark(Row::Connection(id));
     }
 
+    /// Decides whether and when `job` may be written to a connection.
+    ///
+    /// An unused connection always fits, and a spent or possibly dead one never does. Another connection is also needed
+    /// if:
+    /// - each message needs a connection of its own, or this message has no control id;
+    /// - the message has timed out, and the connection has had no reply since;
+    /// - the connection is stalled, and silence would count as acceptance of this message;
+    /// - the reply could be confused with the reply to a recent message on the connection.
+    ///
+    /// For example, interfaces A and B both send control id 7 for the same sender. While A's message is unanswered, B's
+    /// message is not written to that connection.
     fn fit(&self, connection: &Connection, job: &Job, tries: &Tries, rank: Rank) -> Fit {
         let header = &job.header;
         let Some(last) = connection.recent.back() else {
@@ -503,7 +575,8 @@ impl Machine {
         if connection.is_spent() || self.may_be_dead(connection) {
             return Fit::Never;
         }
-        // A slow receiver is given its time, and sees nothing twice.
+        // A connection is not replaced while messages await replies on it, because a slow receiver would then get those
+        // messages twice.
         let other_connection = if connection.awaiting.is_empty() {
             Fit::Never
         } else {
@@ -524,21 +597,24 @@ impl Machine {
             _ => connection.replied_at.min(connection.used_at),
         };
         let quiet_at = quiet_since.map_or(self.now, |since| since + self.limits.silence);
-        // Such a receiver would never read what is written while it closes.
+        // A receiver that closes after a reply would never read a message written during the close, so the write waits
+        // for `silence_ms`.
         let mut needs_quiet = self.receiver.closes_after.is_some();
         let is_twin = |sent: &&Sent| self.are_twins(&sent.job.header, header);
         for twin in connection.recent.iter().filter(is_twin) {
             if self.tells_apart(twin.job.header.sender, header.sender) {
                 continue;
             }
-            // The receiver may yet answer what did not ask for it.
+            // The receiver may still reply to a message that asked for no reply.
             let may_be_answered = twin.outcome == Outcome::Silent
                 && twin.flight > connection.answered_through
                 && matches!(self.to.replies, None | Some(Replies::Always));
             let is_open = twin.outcome == Outcome::Unanswered
                 || (may_be_answered && !self.is_silence_consent(header))
                 || (twin.is_pending() && self.may_get_rival_reply(twin, job));
-            // Only a repeated reply could be mistaken. A new connection rules that out, but would cost others their order.
+            // If the earlier message can get no further reply, only a duplicate of its reply could be confused. A new
+            // connection rules that out, but is not used while interfaces rely on this connection for their order or
+            // their replies.
             let is_needed = !connection.bound.is_empty() || !connection.awaiting.is_empty();
             if (is_open && !twin.job.is_same(job)) || !is_needed {
                 return other_connection;
@@ -548,16 +624,19 @@ impl Machine {
         Fit::From(if needs_quiet { quiet_at } else { self.now })
     }
 
-    /// Returns true if a late reply to a settled message could be taken for the first reply to `job`, which has its id.
+    /// Returns true if a late reply to the delivered message `settled` could be mistaken for the first reply to `job`,
+    /// which has the same control id.
     fn may_get_rival_reply(&self, settled: &Sent, job: &Job) -> bool {
         if settled.outcome != Outcome::Committed {
             return self.to.replies != Some(Replies::Never);
         }
-        // A commit comes first if the message asks for one, or if it is a resend of a message that has had one.
+        // There is no confusion if the first reply to `job` will be a commit: because `job` asks for one, or because it
+        // resends a message that got one.
         let is_resend = settled.job.position.interface_id == job.position.interface_id;
         !job.header.asks_commit && !is_resend && self.to.application_replies != Some(false)
     }
 
+    /// Starts a new flight: asks the driver to write `job`, the message of interface `owner`, to the connection.
     fn write(&mut self, id: ConnectionId, owner: InterfaceId, job: Job) {
         self.numbered += 1;
         let number = self.numbered;

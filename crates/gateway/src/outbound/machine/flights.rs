@@ -1,4 +1,4 @@
-//! Ends a try that gets no reply which settles it: when its time is up, or its connection has ended.
+//! Ends the tries that get no conclusive reply, because their timeout expires or their connection ends.
 
 use std::time::Duration;
 
@@ -10,25 +10,40 @@ use super::{InterfaceId, Machine, Output, Row};
 use crate::outbound::header::Commit;
 use crate::outbound::socket::End;
 
-/// Time for which a forwarded reply waits, only to notice a connection that has ended.
+/// Time that the gateway waits after forwarding an HL7 reply, such as an ACK, which needs no answer. The wait only
+/// serves to notice a connection that has ended.
 const FINAL_SILENCE: Duration = Duration::from_millis(20);
-/// Most messages that a connection has to carry before forwarded replies get that brief wait there.
+/// Upper limit on the number of messages that a connection must have carried before a forwarded reply on it waits only
+/// for `FORWARDED_REPLY_WAIT`.
 const PROVEN_AFTER: u64 = 32;
-/// Multiple of `silence_ms` for which a reply is waited for that may not come.
+/// The wait for a reply that is possible but not certain to come, as a multiple of `silence_ms`.
 pub(super) const PARTING_SILENCES: u32 = 10;
 pub(super) const CLOSED: &str = "the receiver closed the connection";
 
 impl Machine {
+    /// Returns the wait for a reply that is possible but not certain: ten times `silence_ms`, at most `affinity_ms`.
     pub(super) fn short_wait(&self) -> Duration {
         (self.limits.silence * PARTING_SILENCES).min(self.limits.affinity)
     }
 
-    /// Returns true if a connection has carried enough messages to expect that the receiver reads further ones.
+    /// Returns true if a connection has carried enough messages to expect that the receiver will also read further
+    /// ones.
     fn is_proven(&self, connection: &Connection) -> bool {
         let needed = u64::from(!self.is_one_per_connection());
         connection.count > needed.max(self.receiver.dropped_after)
     }
 
+    /// Applies the timeout of an interface's flight, or schedules the next check. The timeout depends on the phase:
+    ///
+    /// - A written message that needs a reply fails as sent after `ack_ms_max`, or after `ack_ms` if the receiver has
+    ///   sent only frames that did not match.
+    /// - A written message for which silence means acceptance is delivered after `silence_ms`, provided that the
+    ///   receiver's TCP has acknowledged it. Forwarded replies wait longer or shorter, depending on whether the
+    ///   receiver answers them.
+    /// - A committed message is delivered if no application reply follows within `silence_ms`. If
+    ///   `await = "application"` requires that reply, the message is held after `ack_ms` instead.
+    /// - An application reply that came in place of a commit is looked up in the cluster, after waiting `silence_ms`
+    ///   for the commit if one is expected.
     pub(super) fn examine_flight(&mut self, id: InterfaceId) {
         let interface = &self.interfaces[id];
         let (Some(flight), Some(_)) = (&interface.flight, &interface.job) else {
@@ -96,7 +111,8 @@ impl Machine {
         }
     }
 
-    /// Notes that a message has timed out. Its repeat has waited long enough for the receiver to file the copy.
+    /// Records that an interface's message has timed out. The receiver has had enough time to process the unanswered
+    /// copy, so the repeat need not wait for that.
     fn note_timeout(&mut self, id: InterfaceId) {
         let interface = &mut *self.interfaces[id];
         let Some(flight) = &interface.flight else {
@@ -108,8 +124,12 @@ impl Machine {
         self.receiver.silent_since = self.receiver.silent_since.max(Some(flight.since));
     }
 
-    /// Makes up for the time that forwarded replies were not given, once their connection has ended. The next messages
-    /// wait for the rest of it. Those that the receiver may not have read are reported.
+    /// Handles the forwarded replies (outgoing ACKs and responses) that counted as delivered after a brief wait, but
+    /// may have been unread when their connection ended.
+    ///
+    /// The next message of each such interface waits until `silence_ms` after the forwarded reply was written, so that
+    /// it cannot overtake. If the connection ended abruptly within `ack_ms` of the write, the cluster is also told that
+    /// the receiver's reply is missing.
     pub(super) fn make_up_for_brief_waits(&mut self, connection: &Connection, end: &End) {
         let is_idle = |last: &Sent| {
             last.outcome != Outcome::Unanswered && self.now >= last.begun_at + self.limits.silence
@@ -132,16 +152,26 @@ impl Machine {
         }
     }
 
-    /// Decides about a message whose connection has ended while it waited.
+    /// Decides about a message whose connection has ended while the message awaited a reply. The first rule that fits
+    /// applies:
+    ///
+    /// 1. A committed message is never sent again. It is held if the application reply is required, and delivered
+    ///    otherwise.
+    /// 2. After an orderly close, a message for which silence means acceptance is delivered, if the receiver's TCP has
+    ///    acknowledged it.
+    /// 3. After an orderly close, a message with an ambiguous reply keeps waiting for the lookup in the cluster.
+    /// 4. After a refused TLS handshake the receiver has read nothing, so the message fails as unsent.
+    /// 5. Any other message fails as sent, and its next try is a repeat.
     pub(super) fn cut_off(&mut self, id: InterfaceId, end: &End) {
         let Some(flight) = &self.interfaces[id].flight else {
             return;
         };
         let header = &flight.job.header;
         let repeats = flight.job.repeats;
-        // A receiver that has not read everything resets the connection. After earlier messages, an end is a failure.
+        // A clean close shows that the receiver has read the message, since unread data causes a reset. This is trusted
+        // only for a connection's first message; for a later message, a close is a failure.
         let is_first = self.home(id).is_some_and(|(_, home)| home.count == 1);
-        // An ACK that may go unanswered can outlast the receiver's patience with an idle connection.
+        // The exception is an ACK that may go unanswered, whose wait can outlast the receiver's idle timeout.
         let is_orderly = (is_first || self.may_go_unanswered(header)) && matches!(end, End::Closed);
         let reason = match (&flight.progress, end) {
             (Committed, _) if header.commit == Commit::Waits => {
@@ -166,7 +196,8 @@ impl Machine {
             ) => format!("{why}; then {CLOSED}"),
             _ => format!("{CLOSED} without an acknowledgement"),
         };
-        // With no earlier message to file, a receiver that has the copy files it at once, as in original mode.
+        // A receiver with no earlier message to process handles this copy at once, as in HL7's original mode, so the
+        // repeat need not wait for it.
         let was_idle = self.home(id).is_some_and(|(_, home)| {
             let has_unfiled = !home.bound.is_empty() && home.recent.iter().any(Sent::is_pending);
             !has_unfiled && home.awaiting.len() == 1

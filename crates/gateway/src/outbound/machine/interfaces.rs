@@ -1,4 +1,5 @@
-//! Follows each interface's grant and delivery, and decides when its message may go out.
+//! Tracks each interface's grant and current delivery, and decides when its next message may be sent without
+//! overtaking.
 
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use super::tables::{Connection, Expects, Phase, Progress, Tries};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row, SENDERS_MAX};
 use crate::outbound::{REVOKED, is_withdrawn, with_address};
 
-/// Time after which a delivery without an answer is a problem in the status.
+/// Time after which an unanswered delivery is reported as a problem in `ordo status`.
 const LATE_AFTER: Duration = Duration::from_secs(35);
-/// Pause before the cluster is asked again to abandon the owed replies.
+/// Pause before the cluster is asked again to mark the replies that the receiver owes as overdue.
 const ABANDON_AGAIN: Duration = Duration::from_secs(5);
 
 impl Machine {
-    /// Takes the state of an interface's grant, and the last update about its destination.
+    /// Applies the state of an interface's grant, and the leader's latest update about the destination. If this gateway
+    /// no longer delivers the interface, the current message is dropped and unneeded connections are closed.
     pub fn follow(&mut self, id: InterfaceId, grant: &GrantState, update: RelayUpdate) {
         let interface = &mut *self.interfaces[id];
         let before = std::mem::replace(&mut interface.update, update);
@@ -45,7 +47,8 @@ impl Machine {
         self.mark(Row::Interface(id));
     }
 
-    /// Takes a change of what the receiver owes.
+    /// Applies a change in the application replies that the receiver owes for an interface. `before` is the previous
+    /// update. Once the newest owed reply has arrived, the interface no longer has to stay on its connection.
     fn follow_replies(&mut self, id: InterfaceId, before: RelayUpdate) {
         let shortly = self.short_wait();
         let interface = &mut self.interfaces[id];
@@ -65,7 +68,8 @@ impl Machine {
                 self.receiver.was_awaited_in_vain &= self.now >= binding.since + shortly;
                 self.unbind(id);
             }
-            // The replies are to messages of an earlier gateway's connections.
+            // This gateway has sent nothing for the interface, so the replies are owed for an earlier gateway's
+            // connections.
             None if update.owes_replies && interface.home.is_none() => self.tangle(),
             _ => {}
         }
@@ -74,10 +78,12 @@ impl Machine {
         }
     }
 
-    /// Frees the receiver's connections for whoever delivers an interface now.
+    /// Stops delivering an interface, and frees the receiver's connections for the gateway or system that takes over.
+    /// The connections are drained if `may_drain` is set, and closed at once otherwise.
     fn leave(&mut self, id: InterfaceId, may_drain: bool) {
         self.withdraw(id);
-        // The owner of a prefix needs its connections for the next interface, unless another system is taking over.
+        // With the last interface, all connections are closed. The owner of a prefix keeps shared ones for future
+        // interfaces, unless another system is taking over.
         let unneeded: Vec<ConnectionId> =
             if self.ours.is_empty() && (may_drain || !self.owns_prefix) {
                 self.connections.keys().copied().collect()
@@ -98,7 +104,8 @@ impl Machine {
         }
     }
 
-    /// Drops the interface's message if the cluster needs no answer to it any more.
+    /// Handles a change in an interface's subscription, and drops the current message if the cluster no longer needs an
+    /// answer for it.
     pub fn review(&mut self, id: InterfaceId, standing: &Standing) {
         let current = self.interfaces[id].current;
         if current.is_some_and(|position| is_withdrawn(standing, position)) {
@@ -108,7 +115,7 @@ impl Machine {
         self.follow(id, &standing.grant, standing.update);
     }
 
-    /// Stops working on an interface's message.
+    /// Stops working on an interface's current message, and drops the delivery without an answer.
     pub fn withdraw(&mut self, id: InterfaceId) {
         self.abandon_flight(id);
         if self.interfaces[id].job.take().is_some() {
@@ -122,12 +129,14 @@ impl Machine {
         self.interfaces[id].flight = None;
     }
 
-    /// Takes a delivery. After a change of leader, that may be the one in hand again.
+    /// Handles a delivery from the cluster. After a change of leader this may be the message that is already in flight,
+    /// whose try then continues. A different or edited message abandons that try.
     pub fn deliver(&mut self, id: InterfaceId, job: Job) {
         if self.receiver.senders.len() < SENDERS_MAX {
             self.receiver.senders.insert(job.header.sender);
         }
-        // Each message may wait only briefly for a limited pool, while the interfaces' backlogs grow.
+        // With a limited pool, each message may wait only briefly while the backlogs grow. The delay is therefore
+        // reported at once if interfaces have been queueing for `LATE_AFTER` without a break.
         let is_pool_short = self.served_connections().is_some()
             && self
                 .queued_since
@@ -164,6 +173,8 @@ impl Machine {
         self.mark(Row::Interface(id));
     }
 
+    /// Derives an interface's next step from its state: applies the flight's timeout, queues the message for a
+    /// connection, and reports a delay to the cluster when one is due.
     pub(super) fn examine_interface(&mut self, id: InterfaceId) {
         self.examine_flight(id);
         let interface = &self.interfaces[id];
@@ -175,11 +186,11 @@ impl Machine {
         let sequence = job.position.sequence;
         let is_out = !interface.is_idle();
         if !is_out && !interface.wants_to_send() {
-            // A hold is no delay.
+            // The message may not be sent, as during a hold, so the time does not count as a delay.
             interface.late_at = None;
             return;
         }
-        // A write has its own limit, on the lack of progress.
+        // A write in progress is not reported as a delay, because the socket has its own timeout for a stalled write.
         if let Some(Progress::Writing) = interface.progress() {
             return;
         }
@@ -187,7 +198,8 @@ impl Machine {
         if !self.reach_or_wake_at(late_at, Row::Interface(id)) {
             return;
         }
-        // The receiver soon shows whether a limit explains the silence of a connection.
+        // If the receiver's connection limit may explain the silence, that will soon be confirmed or ruled out, so the
+        // reason is updated sooner.
         let home = self.interfaces[id].home;
         let is_provisional =
             is_out && home.is_some_and(|home| self.limit_behind_silence(home).is_some());
@@ -206,7 +218,8 @@ impl Machine {
         self.emit(Output::Delay(id, with_address(&self.to.address, &cause)));
     }
 
-    /// Says why an interface's message takes long. The status offers to skip a message that the reason names.
+    /// Returns the human-readable reason why an interface's message is delayed. If the reason contains `message #`,
+    /// `ordo status` suggests skipping that message.
     fn cause_of_delay(&self, id: InterfaceId, sequence: u64) -> String {
         let interface = &self.interfaces[id];
         if !interface.is_idle() {
@@ -233,7 +246,11 @@ impl Machine {
         }
     }
 
-    /// Puts an interface in line for a connection, unless its message could overtake an earlier one there.
+    /// Queues an interface for a connection, in such a way that its message cannot overtake an earlier one.
+    ///
+    /// While the receiver may still be processing the previous message, the interface queues for that message's
+    /// connection. If that connection is gone, the interface first waits for the outstanding replies. Otherwise it
+    /// reuses its own free connection under `"each"`, or joins the machine's queue.
     fn enqueue(&mut self, id: InterfaceId) {
         if let Some(at) = self.interfaces[id].not_before
             && !self.reach_or_wake_at(at, Row::Interface(id))
@@ -241,7 +258,8 @@ impl Machine {
             return;
         }
         if let Some(home) = self.bound_to(id) {
-            // Otherwise, two backlogs would keep a connection to themselves.
+            // One interface from the machine's queue goes first. Otherwise two bound interfaces with backlogs could
+            // keep the connection to themselves and starve the others.
             if self.free.is_empty()
                 && !self.may_dial()
                 && self.healthy.contains(&home)
@@ -261,7 +279,8 @@ impl Machine {
             connection.free.is_some() && connection.queue.is_empty() && connection.user == id
         });
         match own {
-            // While others wait, connections are short.
+            // Under `"each"`, an interface reuses its own connection, unless others are waiting and no new connection
+            // may be opened.
             Some((home, _)) if !self.is_pool() && (self.queue.is_empty() || self.may_dial()) => {
                 self.assign(id, home)
             }
@@ -269,6 +288,8 @@ impl Machine {
         }
     }
 
+    /// Returns the connection that carried an interface's last message, unless that connection has ended or is
+    /// lingering.
     pub(super) fn home(&self, id: InterfaceId) -> Option<(ConnectionId, &Connection)> {
         let home = self.interfaces[id]
             .home
@@ -276,14 +297,16 @@ impl Machine {
         Some((home, self.connections.get(&home)?))
     }
 
-    /// The connection that has lately carried this interface alone.
+    /// Returns the connection of an interface's last message, unless another interface has recently used that
+    /// connection, or any is queued there.
     pub(super) fn own_connection(&self, id: InterfaceId) -> Option<ConnectionId> {
         let (home, connection) = self.home(id)?;
         let mut carried = connection.recent.iter().chain(&connection.writing);
         (connection.queue.is_empty() && carried.all(|sent| sent.interface == id)).then_some(home)
     }
 
-    /// The connection on which the receiver may still be working on this interface's last message.
+    /// Returns the connection on which the receiver may still be processing an interface's last message. The next
+    /// message must use the same connection, so that it cannot overtake.
     pub(super) fn bound_to(&self, id: InterfaceId) -> Option<ConnectionId> {
         let interface = &self.interfaces[id];
         let (home, connection) = self.home(id)?;
@@ -298,16 +321,24 @@ impl Machine {
         is_bound.then_some(home)
     }
 
-    /// Returns true if the receiver files and replies for each connection apart, so that replies are lost with one.
+    /// Returns true if the receiver sends application replies and seems to process each connection separately. A
+    /// message on a new connection could then overtake, and outstanding replies are lost with their connection.
     fn is_tied(&self, id: InterfaceId) -> bool {
         let is_untied = self.interfaces[id].is_cut || self.receiver.learned.replies_at_listener();
         self.replies_later() && !self.to.files_in_commit_order.unwrap_or(is_untied)
     }
 
-    /// Until when a message on another connection could overtake those whose application replies have not come.
+    /// Returns the time until which an interface's next message must not be sent on another connection, because it
+    /// could overtake messages that the receiver has not processed yet. `None` if the message may be sent now.
     ///
-    /// The wait counts from the receiver's last commit or reply for the interface. It is `affinity_ms` for a tied
-    /// receiver. Any other gets a short wait, and none while its replies take longer than that.
+    /// The wait counts from the receiver's last commit or reply for the interface, or for a repeat from the loss of the
+    /// earlier copy's connection. Its length is:
+    /// - `affinity_ms` if the receiver processes each connection separately;
+    /// - zero with `files_in_commit_order = true`, or while the receiver's replies take longer than `short_wait`;
+    /// - `short_wait` otherwise.
+    ///
+    /// For example, with the defaults, message 7 is committed at 0 s and its connection breaks at 2 s. Unless the
+    /// application reply arrives first, message 8 waits until 30 s in the first case, and until 10 s in the last.
     fn overtakes_until(&self, id: InterfaceId) -> Option<Instant> {
         let interface = &self.interfaces[id];
         let patience = if self.is_tied(id) {
@@ -340,23 +371,31 @@ impl Machine {
         owed.max(first).max(copy).filter(|until| *until > self.now)
     }
 
-    /// Returns true if replies have become owed since the interface got in line for any connection.
+    /// Returns true if replies that the receiver owes keep an interface from using a new connection. Replies can become
+    /// owed while the interface is already queued.
     pub(super) fn must_wait(&self, id: InterfaceId) -> bool {
         self.interfaces[id].is_owed(self.now)
             && (self.must_abandon(id) || self.overtakes_until(id).is_some())
     }
 
+    /// Returns true if the cluster must mark the owed replies as overdue before the interface may use another
+    /// connection.
     fn must_abandon(&self, id: InterfaceId) -> bool {
         self.interfaces[id].is_owed(self.now) && self.is_tied(id) && !self.limits.affinity.is_zero()
     }
 
-    /// Returns true if the interface has to wait for the replies to what went out on a connection that is gone.
+    /// Returns true if an interface has to wait for replies to messages whose connection is gone, and schedules its
+    /// next check.
+    ///
+    /// If the wait expires and the receiver processes each connection separately, the owed replies are first abandoned
+    /// in the cluster, so that the risk of reordering shows in `ordo status`.
     fn wait_for_gone_connection(&mut self, id: InterfaceId) -> bool {
         let tries = &mut self.interfaces[id].tries;
         tries.orphaned_at.get_or_insert(self.now);
         if let Some(until) = self.overtakes_until(id) {
             self.reach_or_wake_at(until, Row::Interface(id));
-            // Some receivers reply on whichever connection they have.
+            // Some receivers send the outstanding replies on any connection that they have, so one is opened for that
+            // purpose.
             let needs_one = self.is_tied(id) && !self.is_one_per_connection();
             if needs_one && self.pool_size() == 0 && self.may_dial() {
                 self.dial(id);
@@ -365,7 +404,7 @@ impl Machine {
         }
         let interface = &self.interfaces[id];
         if self.must_abandon(id) {
-            // The message goes out once the cluster has raised the problem.
+            // The next message is sent only after the cluster has recorded the missing replies as overdue.
             let sequence = interface.current.map_or(1, |position| position.sequence);
             self.track(id, |changes| changes.abandoned_through = sequence - 1);
             self.postpone(id, ABANDON_AGAIN);
@@ -385,6 +424,7 @@ impl Machine {
         self.mark(Row::Interface(id));
     }
 
+    /// Ends an interface's binding to its last connection, which may then finish draining.
     pub(super) fn unbind(&mut self, id: InterfaceId) {
         let interface = &mut self.interfaces[id];
         if interface.binding.take().is_some()

@@ -1,9 +1,11 @@
-//! What holds after every step. Debug builds check it, and so all tests and simulations do.
+//! The invariants of the state machine. Debug builds, and therefore all tests and simulations, check them after every
+//! step.
 
 use super::Machine;
 use super::tables::{Phase, Progress};
 
-/// Larger tables are not checked, so that the work for a step does not grow with them.
+/// The invariants are not checked with more interfaces than this, so that the cost of a step does not grow with their
+/// number.
 const ROWS_MAX: usize = 32;
 
 impl Machine {
@@ -31,7 +33,7 @@ impl Machine {
             let home = self.home(id).map(|(_, home)| home);
             let is_awaited = match interface.progress() {
                 Some(Progress::Written { .. } | Progress::Committed) => true,
-                // The cluster's answer about other messages may outlast the connection.
+                // The lookup in the cluster for an ambiguous reply may outlast the connection.
                 Some(Progress::Doubted { .. }) => home.is_some(),
                 _ => false,
             };

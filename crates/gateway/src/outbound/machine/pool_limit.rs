@@ -1,13 +1,13 @@
 //! Finds out how many connections the receiver serves.
 //!
-//! When a new connection fails, the pool is limited to the connections that are open then, and the interfaces share
-//! those. Beyond the limit, one *trial* connection at a time is opened. The limit ends when a trial works while more
-//! connections are open than the limit allows. An outage is the same case with a limit of 0.
+//! When a new connection fails, the pool is limited to the number of connections that are open at that time, and all
+//! interfaces share them. Beyond the limit, one *trial* connection at a time is opened. The limit ends when a trial
+//! works while more connections are open than the limit allows. An outage is the same case with a limit of 0.
 //!
 //! For example, a receiver closes its eleventh connection. The limit is 10, and an eleventh is tried every few seconds.
 //!
-//! Another receiver accepts further connections, but reads them only when an earlier one ends. For each such connection the
-//! machine closes a working one, so that the message in it is read and needs no repeat.
+//! Other receivers accept further connections, but read them only when an earlier one ends. For each such silent
+//! connection the machine closes a working one, so that the waiting message is read and needs no repeat.
 
 use std::time::Duration;
 
@@ -19,35 +19,41 @@ use super::{ConnectionId, InterfaceId, Machine, Output, Row};
 use crate::backoff::Backoff;
 use crate::outbound::socket::End;
 
-/// Longest pause before the first attempt to connect after a failure, and before later trials beside working connections.
+/// Maximum pause before the first connection attempt after a failed connection.
 const DIAL_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Maximum backoff between attempts to open one more connection while other connections work.
 const TRIAL_PAUSE_MAX: Duration = Duration::from_secs(8);
 
+/// The number of connections that the receiver seems to serve, and the schedule for trying one more.
 pub(super) struct PoolLimit {
     connections: usize,
     cause: LimitCause,
-    /// The last connection that was opened beyond the limit, until it has worked.
+    /// The last connection that was opened beyond the limit, until a message on it has been settled.
     trial: Option<ConnectionId>,
-    /// The earliest times of the next trial: while no connection is healthy, and otherwise.
+    /// The earliest time of the next connection attempt while no connection is healthy.
     dial_at: Instant,
+    /// The earliest time of the next attempt beyond the limit while other connections are healthy.
     trial_at: Instant,
     failures: u32,
-    /// When a failure last involved a message, or else when the limit began.
+    /// When a connection last failed after a message was written to it, or else when the limit began.
     written_at: Instant,
 }
 
-/// How the last new connection has failed.
+/// How the connection that caused the pool limit failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LimitCause {
     Refused,
-    /// The receiver accepted and closed it. A trial has to stay open for `silence_ms` before it gets a message.
+    /// The receiver accepted and then closed the connection. The next trial connection must stay open for `silence_ms`
+    /// before a message is written.
     Closed,
-    /// Its message has no reply. The receiver may read that message late, so the next trial waits long.
+    /// The connection's message got no reply. The receiver may still read that message late, so the next trial waits
+    /// for a long time.
     Silent,
 }
 
 impl Machine {
-    /// Returns true if an interface may have a new connection for its message.
+    /// Returns true if a new connection may be opened for a message: the pool is below both the capacity and the limit,
+    /// or no connection is healthy and the next attempt is due.
     pub(super) fn may_dial(&self) -> bool {
         let is_allowed = |limit: &PoolLimit| {
             self.pool_size() < limit.connections
@@ -56,7 +62,7 @@ impl Machine {
         self.pool_size() < self.capacity && self.limit.as_ref().is_none_or(is_allowed)
     }
 
-    /// Returns true if a connection beyond the limit may be tried.
+    /// Returns true if it is time to try one connection beyond the pool limit.
     pub(super) fn is_trial_due(&self) -> bool {
         let is_due = |limit: &PoolLimit| {
             self.now >= limit.trial_at && !limit.trial.is_some_and(|id| self.healthy.contains(&id))
@@ -66,7 +72,7 @@ impl Machine {
             && self.limit.as_ref().is_some_and(is_due)
     }
 
-    /// The times at which the two answers above may change.
+    /// Returns the times at which `may_dial` and `is_trial_due` may become true without any event.
     pub(super) fn dial_times(&self) -> impl Iterator<Item = Instant> {
         self.limit
             .iter()
@@ -88,7 +94,8 @@ impl Machine {
         id
     }
 
-    /// The time for which a new connection has to stay open before a message is written to it.
+    /// Returns the time for which a new connection has to stay open before a message is written to it. This is zero
+    /// except for a trial after the receiver has closed a new connection.
     pub(super) fn probation(&self, id: ConnectionId) -> Duration {
         match &self.limit {
             Some(limit) if limit.cause == LimitCause::Closed && limit.trial == Some(id) => {
@@ -98,14 +105,18 @@ impl Machine {
         }
     }
 
-    /// The trial connection, if it is ready for its first message.
+    /// Returns the trial connection (opened beyond the pool limit), if it is free and has carried no message yet.
     pub(super) fn unused_trial(&self) -> Option<ConnectionId> {
         let id = self.limit.as_ref()?.trial?;
         let trial = self.connections.get(&id)?;
         (trial.free.is_some() && trial.count == 0).then_some(id)
     }
 
-    /// Notes that a message on a connection is settled.
+    /// Records that a connection works, because a message whose write began at `begun_at` was settled on it.
+    ///
+    /// If this is the trial connection, the pool limit ends when more connections are open than the limit allows. If
+    /// another connection was closed to make room, the limit ends only if the reply came more than `short_wait` after
+    /// that close.
     pub(super) fn connection_worked(&mut self, id: ConnectionId, begun_at: Instant) {
         self.receiver.newest_working = self.receiver.newest_working.max(id);
         let mut room_made_at = self
@@ -114,14 +125,15 @@ impl Machine {
             .and_then(|it| it.room_made_at.take());
         if room_made_at.is_none() && self.limit.is_some() && self.now >= begun_at + self.limits.ack
         {
-            // The receiver has given this connection the place that was meant for another.
+            // This reply was slow, so the receiver has given this connection the slot that was freed for another.
             room_made_at = self
                 .connections
                 .values_mut()
                 .find_map(|it| it.room_made_at.take());
         }
         let is_beyond_limit = |limit: usize| match room_made_at {
-            // A reply that does not follow the close of the other connection was only slow.
+            // A reply that comes long after the other connection was closed was merely slow, and was not waiting for a
+            // free slot.
             Some(at) => self.now > at + self.short_wait(),
             None => self.open_connections() > limit,
         };
@@ -137,7 +149,8 @@ impl Machine {
         }
     }
 
-    /// Limits the pool if the receiver has ended a connection that never worked. The connection's row is already removed.
+    /// Limits the pool to the open connections if a connection has ended without ever working, unless the gateway
+    /// closed it. The caller has already removed the connection's row.
     pub(super) fn limit_after_end(&mut self, connection: &Connection, end: &End) {
         let has_worked = connection.answered_through > 0
             || connection
@@ -152,7 +165,8 @@ impl Machine {
             Some(limit) if connection.count == 0 => limit.written_at,
             _ => self.now,
         };
-        // A receiver that closes idle connections sooner than `silence_ms` would let no trial pass its probation.
+        // A close that may be the receiver's idle timeout counts as a refusal, which needs no probation. With an idle
+        // timeout below `silence_ms`, no trial connection could otherwise pass its probation.
         let may_be_idle_timeout = |connected_at| {
             self.now >= connected_at + self.limits.silence / 10
                 && self.now >= written_at + self.limits.ack
@@ -183,7 +197,8 @@ impl Machine {
         });
     }
 
-    /// Limits the pool if a connection on which a message has waited for `ack_ms` may not be served.
+    /// Limits the pool after a message has waited `ack_ms` on a connection, if the receiver seems to have accepted that
+    /// connection without serving it.
     pub(super) fn limit_after_silence(&mut self, id: ConnectionId) {
         let Some(connections) = self.served_besides(id) else {
             return;
@@ -201,7 +216,8 @@ impl Machine {
             .extend(self.healthy.iter().copied().map(Row::Connection));
     }
 
-    /// Drains a working connection on which nothing is under way, if a silent one may be waiting for its place.
+    /// Drains this working connection if it is idle, and a silent connection may be waiting for the receiver to free a
+    /// slot. The receiver then reads the silent connection's message, which needs no repeat.
     pub(super) fn make_room(&mut self, id: ConnectionId) {
         let connection = &self.connections[&id];
         let is_limited = self
@@ -235,8 +251,11 @@ impl Machine {
         }
     }
 
-    /// If other connections work, but neither this one nor any that was dialed after its handshake, returns the number of
-    /// places that the receiver has. Connections that are dialed together reach the receiver in any order.
+    /// Returns the number of connections that the receiver serves, if a limit at the receiver can explain the silence
+    /// of connection `id`.
+    ///
+    /// That is the case if other connections work, but neither this one nor any that was dialed after its handshake.
+    /// Connections that were dialed at the same time prove nothing, because they reach the receiver in any order.
     fn served_besides(&self, id: ConnectionId) -> Option<usize> {
         let silent = self.connections.get(&id)?;
         if self.receiver.newest_working > silent.last_dialed_with
@@ -259,7 +278,7 @@ impl Machine {
         Some(self.connections.values().filter(has_place).count()).filter(|count| *count > 0)
     }
 
-    /// The limit that may explain why a connection has had no reply.
+    /// Returns the receiver's presumed connection limit, if that limit may explain why a connection has had no reply.
     pub(super) fn limit_behind_silence(&self, id: ConnectionId) -> Option<usize> {
         match self.connections.get(&id)?.room_made_at {
             None => self.served_besides(id),
@@ -268,7 +287,7 @@ impl Machine {
         }
     }
 
-    /// The limit, unless the receiver is down.
+    /// Returns the current pool limit; `None` if there is no limit, or if no connection is healthy.
     pub(super) fn served_connections(&self) -> Option<usize> {
         let limit = self.limit.as_ref()?;
         (!self.healthy.is_empty()).then_some(limit.connections.max(1))
@@ -279,7 +298,7 @@ impl Machine {
     }
 }
 
-/// The end of a reason for a delay that the limit causes.
+/// Describes the receiver's connection limit and the remedies, as the last part of the reason for a delay.
 pub(super) fn describe_limit(connections: usize) -> String {
     format!(
         "the receiver seems to serve only {connections} at a time; raise its limit to deliver faster, or set {CONNECTIONS_SETTING} to {connections} to accept it"

@@ -1,4 +1,4 @@
-//! How the receiver replies: as the configuration says, and otherwise as it was seen to.
+//! Tracks how the receiver replies. The configuration takes precedence, and observed behavior fills in what is not set.
 
 use std::collections::BTreeSet;
 
@@ -10,63 +10,69 @@ use super::{ConnectionId, InterfaceId, Machine, Output};
 use crate::config::Replies;
 use crate::outbound::header::{Forwarded, Header};
 
-/// What the receiver has done so far. The cluster keeps only `learned`.
+/// The behavior that the gateway has observed of a receiver. Only `learned` is also stored in the cluster.
 #[derive(Default)]
 pub(super) struct Receiver {
     pub(super) learned: ReceiverHabits,
-    /// Whether it has committed the last message that asked for that.
+    /// Whether the receiver sent a commit (CA) for the last accepted message that got or asked for one; `None` before
+    /// any such message.
     pub(super) commits: Option<bool>,
-    /// How it has treated ACKs that ask for a commit.
+    /// How the receiver has treated outgoing ACKs whose MSH-15 asks for a commit.
     pub(super) asking_acks: AskingAcks,
-    /// It sends replies that name no message.
+    /// True if the receiver sends replies without a matching control id. Each message then needs its own connection.
     pub(super) is_nameless: bool,
-    /// It has named a message by the first component of its control id.
+    /// True if the receiver has echoed only the first component of a control id.
     pub(super) cuts_components: bool,
-    /// Set if it has closed a connection shortly after a reply.
+    /// Set if the receiver has closed a connection shortly after a reply.
     pub(super) closes_after: Option<ClosesAfter>,
-    /// The number of messages on the last connection that it ended while forwarded replies may have been unread.
+    /// The number of messages, at most `PROVEN_AFTER`, on the last connection that the receiver ended while forwarded
+    /// replies may have been unread.
     pub(super) dropped_after: u64,
-    /// The last wait for an application reply has expired, and none has come in time since.
+    /// True if the last wait for an application reply has expired, and no reply has come in time since. Later waits are
+    /// then shortened.
     pub(super) was_awaited_in_vain: bool,
-    /// Until then, a reply on one connection may be meant for a message of another.
+    /// The time until which a reply may arrive on a different connection than the one that carried its message.
     pub(super) tangled_until: Option<Instant>,
-    /// When the last message was written that has had no reply for `ack_ms`. Connections that were idle then may be dead.
+    /// When the newest message that went unanswered for at least `ack_ms` was written. Connections that have been idle
+    /// since then may be dead too.
     pub(super) silent_since: Option<Instant>,
-    /// The senders of its messages, and those that it has named in its replies to them.
+    /// The hashes of the HL7 senders (MSH-3 and MSH-4) of the messages for this receiver.
     pub(super) senders: BTreeSet<u32>,
+    /// The hashes of the HL7 senders to which the receiver has correctly addressed a reply (MSH-5 and MSH-6).
     pub(super) addressed: BTreeSet<u32>,
-    /// It has named a sender in a late reply.
+    /// True if the receiver has addressed a late reply to the sender of its message.
     pub(super) addresses_late: bool,
-    /// The newest connection on which a message was settled.
+    /// The newest connection on which a message was accepted or refused.
     pub(super) newest_working: ConnectionId,
-    /// The end of the longest pause that an interface got because it could not be reached.
+    /// The latest end of a pause that an interface without a circuit breaker got because the receiver was unreachable.
     pub(super) paused_until: Option<Instant>,
-    /// The number of messages that it has accepted or refused.
+    /// The number of messages that the receiver has accepted or refused.
     pub(super) answers: u64,
 }
 
-/// What a receiver has done with ACKs whose MSH-15 asks for a commit.
+/// How a receiver has treated outgoing ACKs whose MSH-15 asks for a commit.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum AskingAcks {
-    /// None has been sent. The first is given `ack_ms`.
+    /// No such ACK has been sent yet. The first waits `ack_ms` for a reply.
     #[default]
     Untried,
-    /// It has left one unanswered, and has answered none. Later ones are given `silence_ms`.
+    /// The receiver has ignored such an ACK and has never answered one. Later ACKs wait only `silence_ms`.
     Ignored,
-    /// It has answered one, so they wait like any message.
+    /// The receiver has answered such an ACK, so these ACKs wait for a reply like any other message.
     Answered,
 }
 
-/// The reply after which a receiver closes its connections.
+/// The kind of reply after which a receiver closes the connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClosesAfter {
     AnyReply,
-    /// The application's reply to the connection's first message, which may come long after the commit.
+    /// The application reply to the connection's first message, which may come long after the commit.
     Filing,
 }
 
 impl Machine {
-    /// Takes habits that were seen at this address, and passes new ones on to the other tables for it.
+    /// Merges newly observed reply behavior into what is known, and shares any change with the other `[[send]]` tables
+    /// for this address.
     pub fn learn(&mut self, habits: ReceiverHabits) {
         let learned = merged_habits(self.receiver.learned, habits);
         let before = std::mem::replace(&mut self.receiver.learned, learned);
@@ -77,7 +83,8 @@ impl Machine {
         }
     }
 
-    /// Learns from a plain acceptance of a message that may have needed none.
+    /// Learns which optional replies the receiver sends, from its plain acceptance (AA or CA) of the message with this
+    /// header.
     pub(super) fn learn_from_acceptance(&mut self, header: &Header) {
         if header.is_asking_ack {
             self.receiver.asking_acks = AskingAcks::Answered;
@@ -90,7 +97,8 @@ impl Machine {
         });
     }
 
-    /// The habits that are in force.
+    /// Returns the receiver's effective reply behavior: the configured values, and the learned ones where nothing is
+    /// configured.
     pub(super) fn habits(&self) -> ReceiverHabits {
         let to = &self.to;
         let learned = self.receiver.learned;
@@ -109,16 +117,19 @@ impl Machine {
         }
     }
 
+    /// Returns true if the receiver follows its commits with application replies, as configured or learned.
     pub(super) fn replies_later(&self) -> bool {
         let learned = self.receiver.learned.replies_later();
         self.to.application_replies.unwrap_or(learned)
     }
 
+    /// Returns true if the receiver is expected to send a commit (CA) as its first reply.
     pub(super) fn commits(&self) -> bool {
         self.receiver.commits.unwrap_or(self.replies_later())
     }
 
-    /// Returns true if the receiver has answered forwarded replies of this kind, and no setting says whether it does.
+    /// Returns true if the message is a forwarded ACK or response, the receiver has answered that kind before, and no
+    /// setting overrides this.
     pub(super) fn usually_answers(&self, header: &Header) -> bool {
         match header.forwarded {
             None => false,
@@ -127,7 +138,7 @@ impl Machine {
         }
     }
 
-    /// Returns true for an ACK that asks for a commit from a receiver which is not known to answer ACKs.
+    /// Returns true for an outgoing ACK that asks for a commit, if the receiver is not known to answer ACKs.
     pub(super) fn may_go_unanswered(&self, header: &Header) -> bool {
         header.is_asking_ack
             && self.to.replies != Some(Replies::Never)
@@ -135,12 +146,13 @@ impl Machine {
             && !self.habits().answers_acks()
     }
 
-    /// Returns true if the cluster is told of a missing reply when silence has settled this message.
+    /// Returns true if a reply to this message was expected although silence counts as delivery. The cluster is then
+    /// told that the reply is missing.
     pub(super) fn misses_reply(&self, header: &Header) -> bool {
         self.usually_answers(header) || self.may_go_unanswered(header)
     }
 
-    /// Returns true if the receiver's silence ends the wait for this message.
+    /// Returns true if this message counts as delivered when the receiver sends no reply.
     pub(super) fn is_silence_consent(&self, header: &Header) -> bool {
         header.forwarded.is_some()
             || self.may_go_unanswered(header)
@@ -148,13 +160,15 @@ impl Machine {
             || (header.is_unasked && !self.habits().answers_unasked())
     }
 
-    /// The habits, if the cluster has others for this interface. `awaits` says that it is about to await a reply.
+    /// Returns the receiver's effective reply behavior if the cluster's record for this interface needs an update.
+    /// `awaits` is true if the cluster is about to start waiting for a reply.
     pub(super) fn untold_habits(&self, id: InterfaceId, awaits: bool) -> Option<ReceiverHabits> {
         let stored = self.interfaces[id].update.habits?;
         Some(self.habits()).filter(|known| are_untold(*known, stored, awaits))
     }
 
-    /// Tells the cluster of a change, and of new habits.
+    /// Reports to the cluster the `change` to an interface's awaited replies, together with any newly learned reply
+    /// behavior. Sends nothing if there is neither.
     pub(super) fn track(&mut self, id: InterfaceId, change: impl FnOnce(&mut ReplyChanges)) {
         let mut changes = ReplyChanges::default();
         change(&mut changes);
@@ -170,7 +184,8 @@ impl Machine {
         }
     }
 
-    /// Notes that replies may now come on other connections than those of their messages.
+    /// Records that, for the next `ack_ms_max`, a reply may arrive on a different connection than the one that carried
+    /// its message.
     pub(super) fn tangle(&mut self) {
         self.receiver.tangled_until = Some(self.now + self.limits.ack_max);
     }

@@ -1,5 +1,6 @@
-//! Finds out which message a reply means. It settles a message only if it can mean no other; all other replies go to
-//! [`late_replies`](crate::outbound::late_replies), with what this connection knows about them.
+//! Matches each reply to a message on the same connection. A reply settles the message in flight only if it cannot
+//! refer to another message. All other replies go to [`late_replies`](crate::outbound::late_replies), with the evidence
+//! that the connection provides.
 
 use std::sync::Arc;
 
@@ -16,6 +17,16 @@ use crate::outbound::reply::{LENIENT, Reply, is_alike, mismatch, significant};
 use crate::outbound::socket::End;
 
 impl Machine {
+    /// Handles a frame from the receiver. Among the connection's recent messages to which the reply may refer, the
+    /// first rule that fits decides:
+    ///
+    /// 1. An application reply goes to the oldest message that is already delivered and may still get one.
+    /// 2. Otherwise the reply goes to the oldest message in flight.
+    /// 3. Otherwise it is a further reply to the only candidate.
+    /// 4. With no candidate or several, the reply is passed on to be matched through the cluster.
+    ///
+    /// For example, messages 7 and 8 have the same control id. Message 7 was delivered by a CA, and message 8 is in
+    /// flight. An AA then belongs to message 7, and a CA to message 8.
     pub fn received(&mut self, id: ConnectionId, frame: &[u8]) {
         let reply = match Reply::read(frame, self.to.charset) {
             Ok(reply) => reply,
@@ -66,7 +77,8 @@ impl Machine {
         }
     }
 
-    /// Takes a frame that came before a write failed. A rejection that names the message settles it.
+    /// Handles a frame that arrived during a write that then failed. A rejection that unambiguously refers to the
+    /// partly written message settles that message. Any other frame is handled as usual.
     pub(super) fn received_while_writing(&mut self, id: ConnectionId, frame: &[u8]) {
         let connection = &self.connections[&id];
         if let Some(sent) = &connection.writing
@@ -88,7 +100,8 @@ impl Machine {
         self.received(id, frame);
     }
 
-    /// Takes an application reply that came to a listener. It settles a message that the same system has committed.
+    /// Handles an application reply that arrived at a listener. The reply settles a waiting message if exactly one was
+    /// committed by the same system, with the same control id and addressee.
     pub fn received_elsewhere(&mut self, reply: Reply) {
         let meant = self.interfaces.iter().filter_map(|(id, interface)| {
             let commit = interface.flight.as_ref()?.commit.as_ref()?;
@@ -99,24 +112,27 @@ impl Machine {
         }
     }
 
-    /// Returns true if the receiver may name two messages alike.
+    /// Returns true if the receiver may put the same control id into its replies to two messages.
     pub(super) fn are_twins(&self, one: &Header, other: &Header) -> bool {
         let matching = self.to.matching;
         let is_whole = |header: &Header| header.first_component() == header.id.trim_ascii();
-        // Until the receiver is seen to cut ids, `A^1` and `A^2` differ, but `A` could already be the reply to `A^1`.
+        // Until the receiver is seen to truncate control ids to their first component, `A^1` and `A^2` count as
+        // different. But `A` and `A^1` never do, because a reply with `A` could refer to either.
         let may_be_cut = matching != Match::Strict
             && (self.receiver.cuts_components || is_whole(one) || is_whole(other));
         significant(&one.id, matching) == significant(&other.id, matching)
             || (may_be_cut && one.first_component() == other.first_component())
     }
 
-    /// Returns true if the receiver's replies show which of two senders they are for.
+    /// Returns true if two sender hashes differ and the receiver has addressed replies to both, so that a reply shows
+    /// which sender it is for.
     pub(super) fn tells_apart(&self, one: u32, other: u32) -> bool {
         let addressed = &self.receiver.addressed;
         one != other && addressed.contains(&one) && addressed.contains(&other)
     }
 
-    /// The places of the recent messages that a reply may mean, and true if it names none.
+    /// Returns the indexes in the connection's `recent` of the messages to which a reply may refer, oldest first. The
+    /// flag is true if the reply names no known control id and the `match` setting allows that.
     fn candidates(&mut self, id: ConnectionId, reply: &Reply) -> (Vec<usize>, bool) {
         let connection = &self.connections[&id];
         let msa_2 = &reply.ack.control_id[..];
@@ -138,7 +154,7 @@ impl Machine {
             let is_unanswered = |place: &&usize| recent[**place].outcome == Outcome::Unanswered;
             let is_ambiguous =
                 !self.receiver.cuts_components && places.iter().filter(is_unanswered).count() > 1;
-            // From now on, `fit` keeps such messages apart.
+            // From now on, `fit` treats control ids with the same first component as confusable.
             self.receiver.cuts_components |= !places.is_empty();
             if is_ambiguous {
                 return (Vec::new(), false);
@@ -161,7 +177,7 @@ impl Machine {
             };
             places.retain(|place| !is_for_other(&recent[*place]));
         }
-        // A message that is resent because its reply is overdue stands in for the original.
+        // If a message was resent because its application reply is overdue, only the copy remains a candidate.
         if let Some(&newest) = places.last() {
             let is_replaced = |sent: &Sent| {
                 sent.interface == recent[newest].interface
@@ -173,6 +189,11 @@ impl Machine {
         (places, false)
     }
 
+    /// Handles a reply that matches the message in flight at index `place` of the connection's `recent`.
+    ///
+    /// The reply usually settles the message, with two exceptions. A CA keeps the message waiting if an application
+    /// reply may or must follow. An application reply is doubted if a commit should have come first, or if it is
+    /// addressed to another sender, because it may be a late reply to another message with the same control id.
     fn reply_in_flight(&mut self, id: ConnectionId, place: usize, reply: Reply) {
         let commits = self.commits();
         let replies_later = self.replies_later();
@@ -222,7 +243,11 @@ impl Machine {
         self.mark(Row::Interface(owner));
     }
 
-    /// Takes the senders of the other messages that a doubted reply may mean.
+    /// Handles the result of lookup number `asked` for an ambiguous application reply. `senders` has the sender hashes
+    /// of the other messages to which the reply may refer.
+    ///
+    /// The reply settles the message in flight unless there is evidence that it belongs to another message. In that
+    /// case it is passed on as a late reply, and the message keeps waiting.
     pub fn found_rivals(&mut self, id: InterfaceId, asked: u64, senders: &[u32]) {
         let replies_later = self.replies_later();
         let Some(interface) = self.interfaces.get_mut(id).map(Box::as_mut) else {
@@ -236,13 +261,14 @@ impl Machine {
             _ => return,
         };
         let header = &flight.job.header;
-        // The other message may have had this acceptance already.
+        // The reply may duplicate the acceptance of another sender's message, which the cluster then no longer lists.
         let is_repeated = header.asks_commit
             && !reply.is_rejection(&self.to)
             && self.receiver.addressed.contains(&reply.addressee);
         let is_for_other =
             reply.addressee != header.sender && (is_repeated || senders.contains(&reply.addressee));
-        // If the next copy gets such a reply too, it is no coincidence.
+        // Only one try of a message doubts such a reply. If the repeat gets one too, the reply is taken as the
+        // message's own.
         let is_doubtful = !senders.is_empty()
             && header.asks_commit
             && replies_later
@@ -257,7 +283,8 @@ impl Machine {
         self.mark(Row::Interface(id));
     }
 
-    /// Treats a doubted reply as a late one, so that the message in flight goes on waiting for its own.
+    /// Passes a flight's ambiguous reply on as a late reply to some other message, so that the message in flight keeps
+    /// waiting for its own reply.
     pub(super) fn pass_on_doubted(&mut self, id: InterfaceId) {
         if let Some(flight) = &mut self.interfaces[id].flight
             && let Progress::Doubted { reply, .. } = &flight.progress
@@ -271,7 +298,8 @@ impl Machine {
         }
     }
 
-    /// Settles a message, or keeps the reply until the cluster delivers the message again.
+    /// Settles an interface's message with `reply`. If the try was already reported as failed, keeps the reply until
+    /// the cluster redelivers the message, and ends any hold on it.
     fn conclude(&mut self, id: InterfaceId, reply: Reply) {
         let interface = &mut self.interfaces[id];
         if interface.job.is_some() {
@@ -284,7 +312,8 @@ impl Machine {
         }
     }
 
-    /// Has the reply to an interface's last try recorded, although the cluster no longer wants the message delivered.
+    /// Marks an interface's last try as withdrawn, because the cluster no longer wants the message delivered. A reply
+    /// to that try is still recorded in the message's history.
     pub(super) fn keep_listening(&mut self, id: InterfaceId) {
         let Some(flight) = &self.interfaces[id].flight else {
             return;
@@ -292,7 +321,8 @@ impl Machine {
         let Some(connection) = self.connections.get_mut(&flight.connection) else {
             return;
         };
-        // The CA of such a message does not show that the receiver still reads the connection.
+        // If the application reply is required and missing, a CA alone does not show that the receiver still reads the
+        // connection, so the connection takes no further message.
         let is_unfiled = flight.job.header.commit == Commit::Waits
             && !matches!(flight.progress, Progress::Answered(_));
         if is_unfiled && connection.phase == Phase::Open {
@@ -313,7 +343,9 @@ impl Machine {
         }
     }
 
-    /// Takes a reply to a recent message that no longer waits for one.
+    /// Handles a reply to a message that is no longer in flight, at index `place` of the connection's `recent`. Updates
+    /// the message's outcome, learns from the reply, and passes it on as a late reply with that message as the likely
+    /// match.
     fn follow_up(&mut self, id: ConnectionId, place: usize, evidence: Evidence, reply: Reply) {
         let is_rejection = reply.is_rejection(&self.to);
         let connection = self.connections.get_mut(&id).expect("it has just received");
@@ -379,6 +411,7 @@ impl Machine {
         self.pass_on(id, reply, Some(hint));
     }
 
+    /// Passes a reply that arrived on a connection on to be matched through the cluster. `hint` is the likely message.
     fn pass_on(&mut self, id: ConnectionId, reply: Reply, hint: Option<Hint>) {
         if reply.is_of_application() && hint.as_ref().is_none_or(|hint| hint.is_news) {
             self.connection(id).replied_late_at = Some(self.now);
@@ -404,7 +437,8 @@ impl Machine {
         }
     }
 
-    /// Notes something that settles nothing. The receiver has answered, so it is not waited for as a slow one is.
+    /// Counts a frame that settles no message, and logs the first such frame of each connection. The receiver is
+    /// evidently not just slow, so the newest waiting message times out after `ack_ms` instead of `ack_ms_max`.
     pub fn ignore(&mut self, id: ConnectionId, why: String) {
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let user = connection.user;

@@ -1,4 +1,5 @@
-//! Adds rows to the table of interfaces, and frees those of idle ones, so that its size follows the traffic.
+//! Adds rows to the table of interfaces and frees the rows of idle interfaces, so that the table's size follows the
+//! traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,20 +11,22 @@ use super::tables::Sent;
 use super::{InterfaceId, Machine, Output};
 use crate::outbound::REVOKED;
 
-/// Least number of idle rows for which the connections are searched.
+/// Minimum number of idle rows before a sweep frees them. A sweep has to scan all connections, so rows are freed in
+/// batches.
 const SWEPT_FROM: usize = 64;
 
+/// Finds an interface's row by name, and tracks the rows that may be freed.
 #[derive(Default)]
 pub(super) struct Rows {
     ids: BTreeMap<Arc<str>, InterfaceId>,
-    /// The rows without a subscription, to which a connection may still refer.
+    /// The rows whose subscription has ended. A connection may still refer to them.
     idle: BTreeSet<InterfaceId>,
-    /// The number of those that the last sweep had to leave.
+    /// The number of idle rows that the last sweep could not free.
     kept: usize,
 }
 
 impl Machine {
-    /// Returns the row for a new subscription to an interface, or `None` if it has one already.
+    /// Returns the row for a new subscription to an interface, or `None` if the interface is already subscribed to.
     pub fn add(&mut self, name: &Arc<str>) -> Option<InterfaceId> {
         if let Some(id) = self.rows.ids.get(name) {
             return self.rows.idle.take(id);
@@ -34,14 +37,14 @@ impl Machine {
         Some(id)
     }
 
-    /// Notes that an interface's subscription has failed, or has passed to another gateway.
+    /// Handles a subscription that has failed or has passed to another gateway. The interface's row becomes idle.
     pub fn remove(&mut self, id: InterfaceId) {
         self.follow(id, &GrantState::Ended, RelayUpdate::default());
         self.rows.idle.insert(id);
     }
 
-    /// Notes that the leader has ended a subscription without an error. The owner of the prefix keeps its shared
-    /// connections, and those on which a reply may still come.
+    /// Handles a subscription that the leader has ended without an error, as it does for an idle interface. The owner
+    /// of the prefix keeps shared connections, and any connection on which a reply may still come.
     pub fn rest(&mut self, id: InterfaceId) {
         let interface = &mut self.interfaces[id];
         if !self.owns_prefix || interface.job.is_some() {
@@ -59,7 +62,8 @@ impl Machine {
         }
     }
 
-    /// Follows the ownership of the prefix, without which a gateway keeps connections only for its grants.
+    /// Records whether this gateway owns the prefix. A gateway that loses the prefix and holds no grant closes all its
+    /// connections.
     pub fn own_prefix(&mut self, is_owned: bool) {
         let was_owned = std::mem::replace(&mut self.owns_prefix, is_owned);
         if was_owned && !is_owned && self.ours.is_empty() {
@@ -71,7 +75,8 @@ impl Machine {
         self.rows.idle.len() >= 2 * self.rows.kept + SWEPT_FROM
     }
 
-    /// Frees the idle rows that no connection needs for a late reply, or for the order of their next messages.
+    /// Frees the idle rows that are no longer needed, either to match a late reply or to keep the interface's next
+    /// message in order.
     pub(super) fn sweep(&mut self) {
         let mut needed = BTreeSet::new();
         for connection in self.connections.values() {

@@ -1,4 +1,4 @@
-//! The rows of the machine's two tables.
+//! The rows of the state machine's two tables: interfaces and connections.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,72 +11,79 @@ use super::{ConnectionId, InterfaceId, Job};
 use crate::outbound::header::{Follows, Header};
 use crate::outbound::reply::Reply;
 
+/// The delivery state of one interface.
 #[derive(Default)]
 pub(super) struct Interface {
     pub(super) name: Arc<str>,
-    /// The epoch of its grant, while the stream to the leader lasts.
+    /// The epoch of the interface's grant; `None` without a grant, or while the stream to the leader is down.
     pub(super) epoch: Option<u64>,
     pub(super) update: RelayUpdate,
-    /// When the newest reply that the receiver owes is overdue.
+    /// When the newest application reply that the receiver owes becomes overdue.
     pub(super) replies_due_at: Option<Instant>,
-    /// The delivery that awaits an answer.
+    /// The delivery that the gateway has yet to answer.
     pub(super) job: Option<Box<Job>>,
-    /// When the status is next told that the delivery takes long.
+    /// When the delivery is next reported to the cluster as delayed.
     pub(super) late_at: Option<Instant>,
     pub(super) flight: Option<Box<Flight>>,
-    /// It is in the machine's queue or in a connection's.
+    /// True if the interface is waiting in the machine's queue or in a connection's queue.
     pub(super) is_queued: bool,
     pub(super) not_before: Option<Instant>,
-    /// The connection of its last message.
+    /// The connection to which the interface's last message was written.
     pub(super) home: Option<ConnectionId>,
     pub(super) binding: Option<Binding>,
-    /// The receiver has closed the connection of its last answered message, and had answered no other there.
+    /// True if the receiver closed the connection right after answering this interface's last message, the only one
+    /// that it answered there.
     pub(super) is_cut: bool,
-    /// Failed tries since the receiver last answered one.
+    /// The number of failed tries since the receiver last accepted or refused a message of this interface.
     pub(super) failures: u32,
-    /// The number of the receiver's answers before the first failed try.
+    /// The receiver's count of answered messages at this interface's first failed try. A higher count later shows that
+    /// the receiver is answering other interfaces.
     pub(super) answers_before: u64,
-    /// The message that was delivered last, and how its tries have gone.
+    /// The position of the message that the cluster delivered last, to which `tries` refers.
     pub(super) current: Option<Position>,
     pub(super) tries: Tries,
 }
 
-/// What the tries of one message have shown.
+/// What the gateway remembers across the tries of one message.
 #[derive(Default)]
 pub(super) struct Tries {
-    /// This gateway has also had the message before it.
+    /// True if this gateway also handled the interface's previous message.
     pub(super) has_predecessor: bool,
-    /// Its header, while a copy of it has had no reply.
+    /// The message's header, while a copy that may have reached the receiver has had no reply.
     pub(super) unanswered: Option<Header>,
-    /// Since when the receiver may be filing a copy that came on a connection that is gone.
+    /// When the gateway found that the connection of an earlier copy was gone. The receiver may still be processing
+    /// that copy.
     pub(super) orphaned_at: Option<Instant>,
-    /// When its last copy timed out. Any connection that has not been answered since then may be dead.
+    /// When the message last timed out. Any connection that has had no reply since then may be dead.
     pub(super) timed_out_at: Option<Instant>,
-    /// The number of copies whose replies were already waited for.
+    /// The number of earlier copies of the message whose replies need not be waited for any more. A delivery with more
+    /// `repeats` than this waits before it uses another connection.
     pub(super) repeats_waited: u32,
-    /// It has broken a connection that worked.
+    /// True if a working connection broke while this message awaited its reply, so that the message may be the cause.
     pub(super) is_suspect: bool,
-    /// It was logged as repeated too often.
+    /// True if the error about reaching `repeats_max` has been logged for this message.
     pub(super) is_alarmed: bool,
-    /// When the receiver first and last reported an internal error for it.
+    /// When the receiver first and last reported an internal error (code 206 or 207) for this message.
     pub(super) internal_errors: Option<(Instant, Instant)>,
-    /// The first flight whose reply was not taken, because it could also mean another message.
+    /// The number of the first flight whose reply was not accepted because it could also refer to another message.
     pub(super) doubted: Option<u64>,
 }
 
 impl Interface {
-    /// Returns true if its message needs a connection.
+    /// Returns true if the interface has a message that needs a connection: the grant is current, there is no hold, and
+    /// no try is in progress.
     pub(super) fn wants_to_send(&self) -> bool {
         let is_granted = |job: &Job| Some(job.epoch) == self.epoch;
         let is_held = self.update.hold_turn != 0 && Some(self.update.epoch) == self.epoch;
         self.job.as_deref().is_some_and(is_granted) && !is_held && self.is_idle()
     }
 
-    /// Returns true if a message was its last try.
+    /// Returns true if `sent` is this interface's current flight, that is, its latest try.
     pub(super) fn listens_to(&self, sent: &Sent) -> bool {
         self.flight.as_ref().map(|flight| flight.number) == Some(sent.flight)
     }
 
+    /// Returns true if no try is in progress. A try that was reported as failed does not count.
     pub(super) fn is_idle(&self) -> bool {
         self.flight.as_deref().is_none_or(Flight::is_reported)
     }
@@ -85,18 +92,19 @@ impl Interface {
         Some(&self.flight.as_ref()?.progress)
     }
 
-    /// Returns true if the receiver owes a reply that is not overdue.
+    /// Returns true if the receiver owes this interface an application reply that is not yet overdue.
     pub(super) fn is_owed(&self, now: Instant) -> bool {
         self.update.owes_replies && self.replies_due_at > Some(now)
     }
 
-    /// Returns true if the cluster keeps the awaited replies.
+    /// Returns true if the cluster tracks the replies that this interface awaits, which needs feature level 7.
     pub(super) fn is_tracked(&self) -> bool {
         self.update.habits.is_some()
     }
 }
 
-/// A commit or silence has settled a message, which the receiver may not have filed yet.
+/// Ties an interface to its last connection after a message counted as delivered on a commit or on silence. The
+/// receiver may not have processed that message yet, so the next one could overtake on another connection.
 #[derive(Clone, Copy)]
 pub(super) struct Binding {
     pub(super) sequence: u64,
@@ -104,116 +112,128 @@ pub(super) struct Binding {
     pub(super) expects: Expects,
 }
 
-/// Whether an application reply is expected for a settled message. That is decided at its commit.
+/// Whether an application reply is expected for a message that already counts as delivered. This is decided when the
+/// receiver commits the message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expects {
     Nothing,
-    /// The message asks for one, but the receiver is not known to send any.
+    /// The message asks for an application reply, but the receiver is not known to send any.
     Requested,
-    /// The cluster says when it has come.
+    /// The receiver owes an application reply, and the cluster tells the gateway when that reply has arrived.
     Owed,
 }
 
-/// The last try of an interface's message.
+/// The latest try to deliver an interface's message, from the write until the reply.
 pub(super) struct Flight {
     pub(super) number: u64,
     pub(super) connection: ConnectionId,
     pub(super) job: Job,
     pub(super) begun_at: Instant,
-    /// The time from which the receiver has had time for its next reply.
+    /// The start of the current wait for a reply, from which the timeout counts. Progress, such as a commit, restarts
+    /// the wait.
     pub(super) since: Instant,
-    /// The receiver's TCP has acknowledged all bytes of the message.
+    /// True if the receiver's TCP has acknowledged all bytes of the message.
     pub(super) is_transmitted: bool,
-    /// The first CA, if that has not settled the message. It counts in all later phases.
+    /// The receiver's first commit (CA), if the message kept waiting after it. The commit is remembered through all
+    /// later phases.
     pub(super) commit: Option<Reply>,
     pub(super) progress: Progress,
 }
 
-/// The phases of a try.
+/// The phases of a try to deliver a message.
 pub(super) enum Progress {
-    /// The socket has the message.
+    /// The socket task is writing the message.
     Writing,
-    /// `unrecognized` says why the last thing that the receiver sent was not taken.
+    /// The message is written and awaits a reply. `unrecognized` is the reason why the receiver's last frame, if any,
+    /// was not accepted as that reply.
     Written { unrecognized: Option<String> },
-    /// A CA has come that does not settle the message yet.
+    /// The receiver has sent a commit (CA), and the message is waiting for the application reply.
     Committed,
-    /// An application reply has come in place of a commit. It is another message's if a commit follows, or if the cluster
-    /// says so when asked the numbered question.
+    /// An application reply has arrived that may belong to another message with the same control id. It does if a
+    /// commit follows, or if a lookup in the cluster shows so. `question` is the number of that lookup, once started.
     Doubted { reply: Reply, question: Option<u64> },
-    /// The cluster was told that the try has failed. A reply still counts until the next try.
+    /// The cluster was told that the try has failed. A reply is still accepted until the next try begins.
     Failed,
-    /// The cluster was told to hold the destination. A reply ends that hold.
+    /// The cluster was told to hold the destination. A reply to the message ends that hold.
     Held,
-    /// A reply has come after the failure was reported. It settles the message when that is delivered again.
+    /// A reply has arrived after the try was reported as failed. When the cluster redelivers the message, this reply is
+    /// used instead of sending it again.
     Answered(Reply),
 }
 
 impl Flight {
+    /// Returns true if the cluster has already been told that this try failed.
     pub(super) fn is_reported(&self) -> bool {
         use Progress::{Answered, Failed, Held};
         matches!(self.progress, Failed | Held | Answered(_))
     }
 }
 
+/// The state of one connection to the receiver.
 #[derive(Default)]
 pub(super) struct Connection {
     pub(super) phase: Phase,
     pub(super) connected_at: Option<Instant>,
-    /// No connection with a higher number was dialed before its handshake ended.
+    /// An upper bound on the ids of the connections that were dialed before this connection's handshake completed.
     pub(super) last_dialed_with: ConnectionId,
-    /// The interface that has used it last, or for which it was opened.
+    /// The interface that used the connection last, or for which it was opened.
     pub(super) user: InterfaceId,
-    /// The interfaces that wait for this very connection.
+    /// The interfaces that wait for this particular connection.
     pub(super) queue: VecDeque<InterfaceId>,
     pub(super) writing: Option<Sent>,
-    /// The interfaces that wait for a reply here, oldest first.
+    /// The interfaces whose messages await a reply on this connection, oldest first.
     pub(super) awaiting: Vec<InterfaceId>,
-    /// The interfaces with a binding here.
+    /// The interfaces that must stay on this connection, because the receiver may still be processing their last
+    /// message.
     pub(super) bound: BTreeSet<InterfaceId>,
-    /// The last messages, oldest first, and the number of all.
+    /// The most recently written messages, oldest first, against which replies are matched.
     pub(super) recent: VecDeque<Sent>,
     pub(super) count: u64,
-    /// The forwarded replies before `recent` that may be unread, for `ack_ms`.
+    /// Forwarded replies (outgoing ACKs and responses) that were evicted from `recent` although the receiver may not
+    /// have read them. They are kept for `ack_ms`.
     pub(super) older: VecDeque<Sent>,
-    /// The number of the newest flight that got a reply; 0 for none.
+    /// The number of the newest flight that got a reply on this connection; 0 for none.
     pub(super) answered_through: u64,
-    /// When a message was last written or settled.
+    /// When a message was last written to this connection, or last settled on it.
     pub(super) used_at: Option<Instant>,
     pub(super) replied_at: Option<Instant>,
     pub(super) replied_late_at: Option<Instant>,
-    /// Set while it is half-closed: the time until which its replies are read.
+    /// Set while the connection is half-closed: the time until which replies are still read.
     pub(super) read_until: Option<Instant>,
-    /// When another connection was closed so that the receiver may serve this one, until it has worked.
+    /// When another connection was closed so that the receiver could serve this one. Cleared once this connection
+    /// works.
     pub(super) room_made_at: Option<Instant>,
-    /// The number of frames that have settled nothing.
+    /// The number of received frames that matched no message.
     pub(super) ignored: u64,
-    /// Its key among the free connections.
+    /// The rank and time under which the connection is listed in the machine's `free` set; `None` if it is not free.
     pub(super) free: Option<(Rank, Instant)>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// It is being opened, or is on probation.
+    /// The connection is being opened, or has to stay open for a while before the first message is written.
     #[default]
     Dialing,
     Open,
-    /// A message has had no reply here. It takes no further one, but stays open until one needs its place.
+    /// A message on the connection has gone unanswered. The connection takes no further message, but stays open for a
+    /// late reply until another message needs its slot.
     Spent,
-    /// It is closed once nothing more is expected on it.
+    /// The connection takes no further message, and is closed once no reply is expected on it.
     Draining {
         is_spent: bool,
     },
-    /// With the reason for the messages that still wait there.
+    /// The gateway is closing the connection. The text is the failure reason for messages that still await a reply on
+    /// it.
     Closing(&'static str),
 }
 
-/// The order in which free connections are taken.
+/// The preference among free connections, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
     Working,
     Untried,
     Spent,
-    /// All messages that wait there have done so for `ack_ms`.
+    /// Every message that awaits a reply on the connection has waited for at least `ack_ms`.
     Stalled,
 }
 
@@ -223,48 +243,52 @@ impl Connection {
         matches!(self.phase, Spent | Draining { is_spent: true } | Closing(_))
     }
 
-    /// Returns true for a forwarded reply after which the receiver has answered nothing here.
+    /// Returns true if `sent` is a forwarded reply (an outgoing ACK or response) that the receiver may not have read,
+    /// because nothing written since has been answered on this connection.
     pub(super) fn may_be_unread(&self, sent: &Sent) -> bool {
         sent.job.header.forwarded.is_some()
             && sent.outcome == Outcome::Silent
             && sent.flight > self.answered_through
     }
 
-    /// The time from which a binding that began at `since` counts. It lasts while the receiver works through its queue.
+    /// Returns the later of `since` and the last late reply on this connection. A binding's timeout counts from that
+    /// time, so the binding lasts while the receiver works through its backlog.
     pub(super) fn quiet_since(&self, since: Instant) -> Instant {
         self.replied_late_at.map_or(since, |at| at.max(since))
     }
 }
 
-/// A message that was written.
+/// A connection's record of a message that was written to it.
 pub(super) struct Sent {
     pub(super) flight: u64,
     pub(super) interface: InterfaceId,
     pub(super) job: Job,
     pub(super) begun_at: Instant,
     pub(super) outcome: Outcome,
-    /// An operator has skipped or canceled it before its reply.
+    /// True if an operator skipped or canceled the message before its reply arrived.
     pub(super) is_withdrawn: bool,
-    /// Its first reply named its sender.
+    /// True if the receiver's first reply was addressed to the message's sender.
     pub(super) is_addressed: bool,
-    /// Tells a repetition of its last reply from another one.
+    /// The hash of the last reply to this message, by which a duplicate of that reply is recognized.
     pub(super) digest: Option<u32>,
-    /// What the cluster was asked to await.
+    /// The record of the expected application reply that was sent to the cluster with the acknowledgment.
     pub(super) awaited: Option<AwaitedReply>,
 }
 
+/// How the receiver has responded to a written message so far.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Unanswered,
     Refused,
     Silent,
     Committed,
-    /// The application has accepted it, or has refused it after its delivery.
+    /// The receiver's application has accepted the message, or has sent a late rejection.
     Filed,
 }
 
 impl Sent {
-    /// Returns true if it is settled, and may get an application reply.
+    /// Returns true if the message counts as delivered, after a commit or silence, and may still get an application
+    /// reply.
     pub(super) fn is_pending(&self) -> bool {
         matches!(self.outcome, Outcome::Silent | Outcome::Committed)
             && self.job.header.follows != Follows::Never
