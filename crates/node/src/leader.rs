@@ -1,9 +1,9 @@
-//! The leader's work between two entries: the dispatcher hands messages to workers, the releaser sends released
-//! messages to consumers, and both turn the passing of time into commands.
+//! The leader loops, which act on applied entries. The dispatcher assigns messages to workers, the releaser sends
+//! released messages to consumers, and both propose commands when deadlines expire.
 //!
-//! All of it runs on the thread that applies entries, right after each apply batch, and only reads the state: nothing
-//! here awaits, reads a database or decides what goes into the log. A new leader derives everything from the state at
-//! the index of its term's first entry.
+//! The loops run on the machine thread, right after each apply batch, and only read the state. They never await, read a
+//! database or append to the log themselves. A new leader derives all of their data from the state as of its term's
+//! first entry.
 
 mod chains;
 mod client_view;

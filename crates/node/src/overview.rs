@@ -1,5 +1,5 @@
-//! What a node knows about the cluster as a whole: a survey of the interfaces and their problems, the open streams of
-//! workers and consumers, and recent activity. None of it is replicated.
+//! A node's overview of the whole cluster: a survey of the interfaces and their problems, the open streams of workers
+//! and consumers, and recent activity. None of this is replicated.
 
 mod activity;
 mod cause;
@@ -29,13 +29,14 @@ pub(crate) use survey::{Row, Survey};
 use crate::config::StatusConfig;
 use std::sync::Arc;
 
-/// The parts that services and background tasks share.
+/// The overview data that the services and background tasks of a node share.
 pub(crate) struct Overview {
-    /// The last survey. The lock is held while the next one is made, so that there is one at a time.
+    /// The cached survey of all interfaces. The lock is held while a new survey is taken, so that only one runs at a
+    /// time.
     pub(crate) survey: tokio::sync::Mutex<Option<Arc<Survey>>>,
     pub(crate) sessions: sessions::Sessions,
     pub(crate) activity: activity::History,
-    /// The last sample.
+    /// The latest sample of stuck and late messages.
     pub(crate) standstills: tokio::sync::watch::Sender<Arc<Standstills>>,
 }
 

@@ -44,36 +44,36 @@ use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot, watch};
 use wall_steps::WallSteps;
 
-/// Returns milliseconds since 1970; simulations bring their own clock.
+/// A source of wall-clock time, in milliseconds since 1970. Simulations inject their own.
 pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// Result of a proposal: one reply per command, in order.
 pub type Proposed = Result<Vec<Reply>, ProposeError>;
 
-/// Error that left a proposal without replies.
+/// Why a proposal got no replies.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Nothing was sent: another node leads, or none.
+    /// Nothing was submitted, because this node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// The leader's public address, where known.
+        /// The leader's public address, if known.
         leader: Option<String>,
     },
-    /// Nothing was sent: the run that the ingest stream belongs to has ended.
+    /// Nothing was submitted, because the run (series of log entries) that the ingest stream belongs to has ended.
     #[error("the run that this stream belongs to has ended")]
     RunEnded,
-    /// Nothing was sent: too much is waiting already.
+    /// Nothing was submitted, because the ingest queue is over its limit.
     #[error("{bytes} bytes wait to be proposed, which is more than {limit}")]
     Full {
-        /// Bytes that are waiting.
+        /// Bytes of ingest that are already queued.
         bytes: usize,
-        /// The limit, in bytes.
+        /// The queue's limit, in bytes.
         limit: usize,
     },
-    /// Nothing was sent: the node is stopping.
+    /// Nothing was submitted, because the node is shutting down.
     #[error("this node is shutting down")]
     ShuttingDown,
-    /// It was sent, but it is unknown if it will stay in the log.
+    /// The proposal was submitted, but may or may not be committed.
     #[error("it is not known whether the change was made")]
     OutcomeUnknown,
 }
@@ -81,21 +81,22 @@ pub enum ProposeError {
 /// The queue that a proposal waits in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// Goes before ingest.
+    /// Submitted before any queued ingest.
     Urgent,
-    /// Ingest of a stream that belongs to this run: it is proposed in that run or not at all.
+    /// Ingest from a stream that belongs to this run. The proposal is submitted in that run or not at all.
     Ingest(RunId),
 }
 
 /// Recipient of a proposal's result.
 pub(crate) enum Listener {
-    /// The caller, who may have left since. The capacity reserved for the messages is kept until there is an answer.
+    /// A caller, which may have stopped waiting. The permits keep the messages' capacity reserved until the proposal
+    /// has a result.
     Caller(oneshot::Sender<Proposed>, Vec<AdmissionPermit>),
     /// The leader's loops (the dispatcher and the releaser in `leader.rs`), which identify the proposal by its tag.
     Loops(Tag),
 }
 
-/// Commands that go into one entry together.
+/// Commands that must go into the same log entry.
 pub(crate) struct Proposal {
     pub(crate) commands: Vec<Command>,
     pub(crate) bytes: usize,
@@ -103,14 +104,14 @@ pub(crate) struct Proposal {
     pub(crate) listener: Listener,
 }
 
-/// Future of a proposal's replies.
+/// A future that resolves to a proposal's replies.
 pub struct Pending(oneshot::Receiver<Proposed>);
 
 impl Future for Pending {
     type Output = Proposed;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Proposed> {
-        // The task drops a listener only when it ends with entries on their way.
+        // The task drops a sender only if it ends while entries are in flight, whose outcome is then unknown.
         Pin::new(&mut self.0)
             .poll(context)
             .map(|result| result.unwrap_or(Err(ProposeError::OutcomeUnknown)))
@@ -126,7 +127,7 @@ pub struct Proposer {
 pub(crate) struct SharedProposer {
     urgent: mpsc::UnboundedSender<Proposal>,
     ingest: mpsc::UnboundedSender<Proposal>,
-    /// Bytes of ingest that wait in the queue; the task counts those on their way.
+    /// Bytes of ingest that are queued and not yet submitted. The task counts the bytes in flight separately.
     pub(crate) ingest_bytes: AtomicUsize,
     ingest_bytes_max: usize,
     pub(crate) leadership: watch::Sender<LeadershipStatus>,
@@ -149,16 +150,16 @@ impl SharedProposer {
         steps.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the wall clock for an entry.
+    /// Reads the wall clock to timestamp an entry, and records whether the clock has stepped.
     fn wall_time(&self) -> WallTime {
         WallTime(self.wall_steps().read(&*self.wall))
     }
 }
 
 impl Proposer {
-    /// Creates a proposer and the task that does its work. Until [`ProposerTask::run`] runs, proposals wait.
+    /// Creates a proposer and the task that does its work. Proposals stay queued until [`ProposerTask::run`] is called.
     ///
-    /// `ingest_bytes_max` bounds the ingest that waits, in bytes; `boot` tells when the machine was suspended.
+    /// `ingest_bytes_max` limits the queued ingest, in bytes. `boot` detects suspensions of the machine.
     #[must_use]
     pub fn new(
         ingest_bytes_max: usize,
@@ -189,7 +190,7 @@ impl Proposer {
         (Self { shared }, task)
     }
 
-    /// Proposes `commands`, which go into one entry together, before any ingest.
+    /// Proposes `commands` as urgent: they go into one entry together, ahead of any queued ingest.
     #[must_use]
     pub fn propose(&self, commands: Vec<Command>) -> Pending {
         let (sender, receiver) = oneshot::channel();
@@ -227,7 +228,7 @@ impl Proposer {
         Ok(Pending(receiver))
     }
 
-    /// Proposes and waits.
+    /// Proposes one urgent command and waits for its reply.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -273,36 +274,37 @@ impl Proposer {
         self.shared.leadership.subscribe()
     }
 
-    /// The run, while this node leads and streams may open.
+    /// Returns the current run; `None` unless this node is the leader and is open to client streams.
     #[must_use]
     pub fn run(&self) -> Option<RunId> {
         self.shared.leadership.borrow().run()
     }
 
-    /// The cluster's time.
+    /// Returns the clock that counts cluster time.
     #[must_use]
     pub fn clock(&self) -> &ClusterClock {
         &self.shared.clock
     }
 
-    /// Notes the feature level of this node's state, with which entries are stamped.
+    /// Records the feature level of this node's state. New entries are stamped with that level.
     pub(crate) fn level_applied(&self, level: FeatureLevel) {
         self.shared.level.applied(level);
         let gauges = &self.shared.metrics.raft;
         gauges.feature_level.set(level.0.into());
     }
 
-    /// Notes how far this node has applied the log.
+    /// Records the last log index that this node has applied.
     pub(crate) fn index_applied(&self, index: u64) {
         self.shared.applied_index.store(index, Ordering::Relaxed);
     }
 
-    /// The last applied log index, by which streams record when a try begins.
+    /// Returns the last applied log index. Streams use it to record when a try of a message began.
     pub(crate) fn applied_index(&self) -> u64 {
         self.shared.applied_index.load(Ordering::Relaxed)
     }
 
-    /// While this is set, a lapsed lease closes no streams: their clients would send everything again over the same link.
+    /// Sets whether a saturated network link is delaying the quorum's acknowledgments. While this is set, an expired
+    /// quorum lease closes no streams, because their clients would resend everything over the same link.
     pub(crate) fn set_link_full(&self, is_full: bool) {
         self.shared.is_link_full.store(is_full, Ordering::Relaxed);
     }
@@ -319,7 +321,7 @@ impl Proposer {
         self.shared.period_runs.store(runs, Ordering::Relaxed);
     }
 
-    /// The wall clock, in milliseconds since 1970.
+    /// Returns the wall-clock time, in milliseconds since 1970.
     #[must_use]
     pub fn wall_ms(&self) -> u64 {
         (self.shared.wall)()
@@ -361,7 +363,8 @@ fn send(queue: &mpsc::UnboundedSender<Proposal>, proposal: Proposal) {
 }
 
 impl Listener {
-    /// Reports an error to a caller. The loops get none here: they only expect results of proposals that the task took.
+    /// Reports an error to a waiting caller. The leader loops are not notified, because they expect results only for
+    /// proposals that reached the task.
     fn notify_error(self, error: ProposeError) {
         if let Self::Caller(sender, permits) = self {
             notify_caller(sender, permits, Err(error));
@@ -369,14 +372,15 @@ impl Listener {
     }
 }
 
-/// Capacity is released first, so that a caller who receives the result can reserve it again.
+/// Sends a proposal's result to its caller. The permits are released first, so that the caller can reserve that
+/// capacity again as soon as the result arrives.
 fn notify_caller(
     sender: oneshot::Sender<Proposed>,
     permits: Vec<AdmissionPermit>,
     result: Proposed,
 ) {
     drop(permits);
-    // The caller may have left.
+    // The caller may have stopped waiting.
     let _ = sender.send(result);
 }
 
@@ -443,7 +447,7 @@ fn edit_bytes(edit: &Edit) -> usize {
     edit.payload.len() + headers_bytes(&edit.headers)
 }
 
-/// Approximate size of what an outcome carries, in bytes.
+/// Approximate size of the data in a worker's outcome, in bytes.
 fn outcome_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Outcome::Complete {

@@ -1,4 +1,4 @@
-//! Memory and disk: how much this node and the others use, and how much ingest that allows.
+//! Tracks the memory and disk usage of this node and the others, and decides how much ingest that allows.
 
 pub mod admission;
 pub(crate) mod cluster;

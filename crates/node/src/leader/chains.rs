@@ -1,8 +1,8 @@
 //! Decides which chained stages a worker is offered with an assignment.
 //!
-//! The decision allocates nothing, and an assignment shares its list of stages with the one before it if they are equal,
-//! as they are for interfaces with the same stages. A worker's role needs no check here: its hello names only stages
-//! that the role permits, and its stream ends when it loses a grant.
+//! The decision allocates nothing. Consecutive assignments share their list of stages if the lists are equal, as they
+//! are for interfaces with the same stages. A worker's role needs no check here: the worker's hello names only stages
+//! that the role permits, and the stream ends when the worker loses a role grant.
 
 use super::frames::ChainedStage;
 use super::ready_queues::ReadyQueues;
@@ -12,7 +12,8 @@ use ordo_core::{Interface, Slot, StageConfig, StageNumber};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The stages after a message's own that a worker may run at once. `queues` has the number of each stage's queue.
+/// Returns the stages after the message's current one that `worker` may run in the same assignment. `queues` maps each
+/// stage name to a ready queue's index.
 pub(super) fn following<'a>(
     interface: &'a Interface,
     slot: &Slot,
@@ -31,12 +32,14 @@ pub(super) fn following<'a>(
         let Some(stage) = interface.config.stage(**number) else {
             return false;
         };
-        // A limit that is shorter than any lease would leave the earlier stages no time to extend theirs.
+        // A chain's first lease is the shortest limit of all its stages. With a `work_ms_max` below the minimum lease,
+        // the worker would have no time to extend that lease during the earlier stages.
         let is_brief = (1..LEASE_MS_MIN).contains(&stage.work_ms_max);
         interface.chains_to(**number) && is_served(stage) && !is_brief
     });
     let count = offered.count();
-    // A probe tries one stage, and a message that lost a worker must show which stage is the cause.
+    // A probe tests a single stage. A message that has lost a worker also runs stage by stage, so that the next loss
+    // shows which stage is the cause.
     let runs_alone =
         || slot.is_unchained() || slot.losses > 0 || interface.outage(slot.stage).is_some();
     if count == 0 || runs_alone() {
@@ -46,8 +49,9 @@ pub(super) fn following<'a>(
     }
 }
 
-/// The lease of an assignment, in milliseconds. That of a chain ends before any of its stages can exceed a limit; the
-/// extension then says which stage is running.
+/// Returns the length of an assignment's first lease, in milliseconds. For a chain, this is the shortest `lease_ms` or
+/// `work_ms_max` of all its stages, because the leader does not know which stage is running until the worker extends
+/// the lease.
 pub(super) fn lease_ms(
     interface: &Interface,
     stage: &StageConfig,
@@ -64,7 +68,7 @@ pub(super) fn lease_ms(
     limits.filter(|ms| *ms > 0).fold(stage.lease_ms, u32::min)
 }
 
-/// The number of times that a stage was suspended, tried or resumed.
+/// Returns a stage's generation, which rises whenever the stage is suspended or resumed, or a probe fails.
 pub(super) fn generation(interface: &Interface, stage: StageNumber) -> u32 {
     interface
         .stages
@@ -73,7 +77,8 @@ pub(super) fn generation(interface: &Interface, stage: StageNumber) -> u32 {
 }
 
 impl ReadyQueues {
-    /// The chain of an assignment in this stage; `None` if no stage follows.
+    /// Builds the chain for an assignment from the stages in `following`, reusing the previous chain if it is equal.
+    /// Returns `None` if `following` is empty.
     pub(super) fn chain_of(
         &mut self,
         interface: &Interface,

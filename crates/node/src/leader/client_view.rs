@@ -1,7 +1,7 @@
-//! Answers queries about connected workers and consumers, for status pages and the search for problems.
+//! Answers queries about connected workers and consumers, for the status pages and for problem detection.
 //!
-//! Connections are not replicated, so the answers come from the dispatcher and the releaser. A node that does not lead
-//! has neither, and reports no clients.
+//! Connections are not replicated, so the answers come from the dispatcher and the releaser. Only the leader has those,
+//! so other nodes report no clients.
 
 use super::leader_view::LeaderView;
 use super::offers::has_deliveries;
@@ -13,7 +13,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A connected worker.
+/// A snapshot of a connected worker, for status queries.
 pub(crate) struct WorkerState {
     pub(crate) session: SessionId,
     pub(crate) name: Arc<str>,
@@ -29,12 +29,12 @@ pub(crate) struct WorkerState {
 pub(crate) struct SubscriptionState<'a> {
     pub(crate) session: SessionId,
     pub(crate) name: &'a str,
-    /// Deliveries that it has not acknowledged; `None` unless it holds the grant.
+    /// Number of unacknowledged deliveries; `None` unless this subscription holds the grant.
     pub(crate) in_flight: Option<usize>,
 }
 
 impl LeaderView<'_> {
-    /// The connected workers with sessions after this one, in order.
+    /// Returns the connected workers whose session ids are above `after`, in session order.
     pub(crate) fn workers_after(&self, after: SessionId) -> impl Iterator<Item = WorkerState> {
         self.loops.into_iter().flat_map(move |(dispatcher, _)| {
             let workers = dispatcher.workers.range((Excluded(after), Unbounded));
@@ -55,7 +55,7 @@ impl LeaderView<'_> {
         })
     }
 
-    /// The workers that [`Self::workers_for`] counts.
+    /// Returns the workers that can be assigned an interface's messages in a stage. [`Self::workers_for`] counts them.
     pub(super) fn available_workers<'a>(
         &'a self,
         stage: &str,
@@ -72,20 +72,21 @@ impl LeaderView<'_> {
         })
     }
 
-    /// Returns true if no worker serves a stage of an interface, although workers have had time to find this leader.
+    /// Returns true if no available worker serves this stage of the interface. Returns false during a new leader's
+    /// grace period, while workers are still reconnecting.
     pub(crate) fn lacks_workers(&self, stage: &str, interface: &str) -> bool {
         let opens_at = self.loops.map(|(dispatcher, _)| dispatcher.opens_at);
         opens_at.is_none_or(|at| at <= self.now.instant)
             && self.available_workers(stage, interface).next().is_none()
     }
 
-    /// Returns true if a worker holds the message.
+    /// Returns true if the message is currently assigned to a worker.
     pub(crate) fn is_assigned(&self, message: MessageRef) -> bool {
         self.loops
             .is_some_and(|(dispatcher, _)| dispatcher.held.contains_key(&message))
     }
 
-    /// The subscriptions to a destination. One to a prefix counts as one to each of its destinations.
+    /// Returns the subscriptions to a destination, including the subscriptions to a covering prefix.
     pub(crate) fn subscriptions(
         &self,
         interface: &Interface,
@@ -129,7 +130,8 @@ impl LeaderView<'_> {
         all
     }
 
-    /// The holder of a destination's grant or, while it has nothing to deliver, the owner of its prefix.
+    /// Returns the holder of a destination's grant. For a destination with no holder and nothing to deliver, returns
+    /// the prefix's owner instead.
     pub(crate) fn consumer_of<'a>(
         &'a self,
         interface: &'a Interface,
@@ -142,19 +144,21 @@ impl LeaderView<'_> {
         self.loops?.1.prefixes.owner_of(interface, number)
     }
 
-    /// For how many milliseconds the consumer of a destination has been unable to read its position.
+    /// Returns for how many milliseconds a destination's consumer has been unable to read the receiver's position, or
+    /// `None` if no read is failing.
     pub(crate) fn position_unreadable_ms(&self, key: DestinationKey) -> Option<u64> {
         let (_, since) = self.loops?.1.positions.unreadable.get(&key)?;
         Some(self.cluster_time().0.saturating_sub(since.0))
     }
 
-    /// True while a low position of a destination awaits its confirmation.
+    /// Returns true if a destination's receiver has reported a position that is too low, which the holder of the grant
+    /// has yet to confirm or refute.
     pub(crate) fn is_position_doubted(&self, key: DestinationKey) -> bool {
         self.loops
             .is_some_and(|loops| loops.1.offers.doubted.contains(&key))
     }
 
-    /// Names two prefixes that cover a destination, if their owners name different receivers.
+    /// Returns a human-readable warning if two prefixes cover a destination and their owners name different receivers.
     pub(crate) fn receiver_conflict(
         &self,
         interface: &Interface,
@@ -163,7 +167,8 @@ impl LeaderView<'_> {
         self.loops?.1.prefixes.conflict_at(interface, number)
     }
 
-    /// What may keep a connected consumer from a destination that has no holder.
+    /// Returns a human-readable reason, if one is known, why a destination has no holder even though a consumer may be
+    /// connected.
     pub(crate) fn why_unserved(
         &self,
         interface: &Interface,

@@ -1,37 +1,38 @@
-//! Proposes `Continue` for the interfaces in which an entry has left work.
+//! Proposes `Continue` commands for interfaces that have work left over from an earlier log entry.
 //!
 //! An entry does a bounded amount of work, so that one large backlog does not delay the other interfaces. The leader
-//! proposes the rest, one proposal at a time. The first interface of a proposal gets most of the entry's steps, and
-//! then goes to the end of the line.
+//! proposes the rest, one proposal at a time. The first interface of a proposal gets most of the entry's work budget,
+//! and then moves to the back of the queue.
 
 use super::deadlines::Deadlines;
 use crate::proposer::Tag;
 use ordo_core::{ClusterTime, Command, Continue, Interface, InterfaceId, State};
 use std::collections::BTreeSet;
 
-/// Interfaces in one proposal. The first one gets most of the entry's steps.
+/// Maximum number of interfaces in one proposal. The first of them gets most of the entry's work budget.
 const AT_ONCE: usize = 256;
-/// Pause after a proposal that failed, in milliseconds.
+/// Backoff after a failed proposal, in milliseconds.
 const AGAIN_MS: u64 = 200;
 
-/// The interfaces that have work left.
+/// The interfaces that have work left over and need a `Continue` command.
 #[derive(Debug, Default)]
 pub(super) struct Continuations {
-    /// By their place in line.
+    /// The interfaces that wait for a proposal, in FIFO order: each "deadline" is a position in the queue.
     waiting: Deadlines<u64, InterfaceId>,
     places: u64,
-    /// Those of the proposal that is on its way.
+    /// The interfaces in the proposal that is in flight.
     proposed: Vec<InterfaceId>,
-    /// Set after a proposal has failed.
+    /// The earliest time for the next proposal. Set to back off after a failed proposal.
     not_before: ClusterTime,
-    /// Those whose repairs are to be checked. A task does that, because it reads the store.
+    /// The interfaces whose repair is due to be checked. A separate task runs the checks, because they read the store.
     pub(super) repair_checks: BTreeSet<InterfaceId>,
-    /// The number of those checks that have ended.
+    /// Number of repair checks that have ended under this leader.
     pub(super) repair_checks_ended: u64,
 }
 
 impl Continuations {
-    /// Puts an interface in line if it has work left and is not there yet.
+    /// Queues an interface that has work left and is not already queued or in flight. Also records whether the
+    /// interface has a repair that is due to be checked.
     pub(super) fn follow(&mut self, interface: &Interface) {
         if interface.is_repair_check_due() {
             self.repair_checks.insert(interface.id);
@@ -44,7 +45,7 @@ impl Continuations {
         }
     }
 
-    /// The next proposal, if one is due.
+    /// Returns the next proposal of `Continue` commands, if one is due.
     pub(super) fn tick(&mut self, state: &State, now: ClusterTime) -> Option<(Vec<Command>, Tag)> {
         if self.next()? > now {
             return None;
@@ -59,7 +60,8 @@ impl Continuations {
         (!self.proposed.is_empty()).then(|| (commands.collect(), Tag::Continue))
     }
 
-    /// Handles the result of the proposal. The interface that had its turn goes to the end of the line.
+    /// Handles the result of the proposal in flight, and requeues the interfaces that still have work. The proposal's
+    /// first interface, which got most of the work budget, is requeued last.
     pub(super) fn replied(&mut self, state: &State, was_applied: bool, now: ClusterTime) {
         if !was_applied {
             self.not_before = now.after_ms(AGAIN_MS);
@@ -72,7 +74,7 @@ impl Continuations {
         }
     }
 
-    /// The time from which the next proposal is due.
+    /// Returns the time at which the next proposal is due; `None` if a proposal is in flight or no interface waits.
     pub(super) fn next(&self) -> Option<ClusterTime> {
         (self.proposed.is_empty() && !self.waiting.is_empty()).then_some(self.not_before)
     }

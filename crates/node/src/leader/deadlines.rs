@@ -1,17 +1,18 @@
 //! A set of timers, at most one for each key.
 //!
-//! A tick needs the earliest deadlines, so they are kept in order. A key's deadline is looked up far more often, once
-//! for each acknowledgment, so a hash map beside the ordered set finds it without a search.
+//! A tick needs the earliest deadlines, so they are kept in an ordered set. Lookups by key are far more frequent, one
+//! for each acknowledgment, so a hash map beside the set answers them without a tree search.
 
 use foldhash::HashMap;
 use std::collections::BTreeSet;
 use std::hash::Hash;
 
-/// Deadlines, at most one for each key; in monotonic or in cluster time.
+/// A set of deadlines, at most one for each key `K`. `T` is the type of time, such as monotonic or cluster time.
 #[derive(Debug)]
 pub(crate) struct Deadlines<T, K> {
     due: BTreeSet<(T, K)>,
-    /// Nothing goes through it. Clients choose some of the keys, so the hasher's are random.
+    /// The deadline of each key. Clients choose some of the keys, so the hasher is randomly seeded. The map is never
+    /// iterated, so its order cannot affect behavior.
     of: HashMap<K, T>,
 }
 
@@ -25,7 +26,7 @@ impl<T, K> Default for Deadlines<T, K> {
 }
 
 impl<T: Ord + Copy, K: Ord + Clone + Hash> Deadlines<T, K> {
-    /// Sets a key's deadline, in place of an earlier setting.
+    /// Sets a key's deadline, replacing any previous one.
     pub(crate) fn set(&mut self, key: K, at: T) {
         if let Some(before) = self.of.insert(key.clone(), at) {
             self.due.remove(&(before, key.clone()));
@@ -52,7 +53,7 @@ impl<T: Ord + Copy, K: Ord + Clone + Hash> Deadlines<T, K> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// The deadline of a key, if it has one.
+    /// Returns a key's deadline, if one is set.
     pub(crate) fn get(&self, key: &K) -> Option<T> {
         self.of.get(key).copied()
     }

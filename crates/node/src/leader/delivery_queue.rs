@@ -1,11 +1,13 @@
-//! The delivery queue of one (interface, destination): the holder of its grant, waiting consumers, and what was sent.
+//! The delivery queue of one (interface, destination): the holder of its grant, the waiting consumers, and the
+//! deliveries in flight.
 //!
-//! The queue holds no messages. It reads the released slots from the state, in order and as far as the consumer's
-//! credits allow, and remembers only what is unacknowledged. A new epoch restarts at the checkpoint, so a refusal, a
-//! reconnect and a change of leader are all handled in the same way.
+//! The queue holds no messages. The released slots are read from the state, in order and as far as the consumer's
+//! credits allow, and only the unacknowledged sequences are remembered. A new epoch restarts at the checkpoint, so a
+//! refusal, a reconnect and a change of leader are all handled in the same way.
 //!
-//! The state counts repeats only for the head. The queue marks whatever else may have been sent before with one repeat,
-//! which is not replicated and counts toward no limit. A relay gets the head alone, so it needs no such mark.
+//! The state counts repeats only for the head. The queue sends any other message that may have been sent before with
+//! `repeats` = 1. That mark is not replicated and counts toward no limit. A relay has only the head in flight, so its
+//! deliveries need no such mark.
 
 use super::frames::{Content, DeliverPush, Delivery, LastSeen, SubscribeEvent};
 use super::relays::Relay;
@@ -24,54 +26,58 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
-/// Most deliveries in one push; a stream also limits its frames by bytes.
+/// Maximum number of deliveries in one `DeliverPush`. The stream also limits its frames by bytes.
 const PUSH_MAX: usize = 256;
 
-/// Capacity that a destination keeps for unacknowledged deliveries while it has none.
+/// Capacity to which a destination's list of unacknowledged deliveries shrinks when it becomes empty.
 const IDLE: usize = 4;
 
-/// Shown to waiting consumers in place of the name of the grant's holder.
+/// Shown to waiting consumers in place of the holder's name while the interface is quarantined.
 const QUARANTINED: &str = "nobody: the interface is quarantined";
 
 /// The delivery queue of one (interface, destination).
 #[derive(Debug)]
 pub(crate) struct DeliveryQueue {
     pub(super) key: DestinationKey,
-    /// The destination's name: after a drained interface was changed, its number may stand for another one.
+    /// The destination's name. Reconfiguring a drained interface may give the number in `key` to another destination,
+    /// which a comparison of names detects.
     pub(super) name: String,
-    /// Consumers in order of arrival, the holder among them.
+    /// The subscribed consumers in order of arrival, including the holder of the grant.
     pub(super) subscribers: VecDeque<Subscriber>,
-    /// Deliveries sent under the current epoch.
+    /// The progress of sending under the current epoch; `None` while no subscriber is being sent to.
     pub(super) active: Option<Active>,
     /// The last sequence that may have been sent under earlier epochs.
     pub(super) sent_before: Sequence,
-    /// A head whose every delivery the consumer has answered. The state knows its repeats, so it is not marked.
+    /// A head for which the consumer has answered every delivery so far. The state's count of repeats is then exact, so
+    /// the next delivery is not marked as a possible repeat.
     answered: Option<Sequence>,
-    /// The epoch under which sending stopped last, and the last sequence that may have been sent under it.
+    /// The most recent epoch in which sending stopped, and the last sequence that may have been sent in that epoch.
     pub(super) last_sent: (Epoch, Sequence),
     /// The head that a relay may have begun to pass to its receiver, with the destination's `suspended_until` at that
-    /// time. It is kept across epochs. Every answer moves the checkpoint or changes `suspended_until`, so the head is
-    /// still unanswered as long as `head_of` returns this pair.
+    /// time. The value is kept across epochs. Every answer moves the checkpoint or changes `suspended_until`, so the
+    /// head is still unanswered as long as `head_of` returns this pair.
     pub(super) unanswered: Option<(Sequence, ClusterTime)>,
-    /// The stream that was granted last, on which all that is in flight was sent.
+    /// The liveness record of the stream that got the grant last. All deliveries in flight were sent on that stream.
     pub(super) granted_to: Option<Arc<LastSeen>>,
-    /// Time at which the holder was last seen, while it has no subscription here.
+    /// When the holder of the grant was last seen. Used only while the holder has no subscription in this queue.
     pub(super) absent_since: Instant,
-    /// A holder that gave the grant back: nobody waits for it to return.
+    /// The holder that returned the grant voluntarily, if any. The grant then ends without waiting for a reconnect.
     pub(super) given_back: Option<ConsumerId>,
-    /// True while a `Grant` or `GrantEnd` is on its way into the log.
+    /// True while a proposal of a `Grant` or `GrantEnd` is in flight.
     pub(super) proposing: bool,
-    /// True while it is listed among those that may have something to send.
+    /// True while this queue is in `Releaser::changed`, the list of queues that may have something to send.
     pub(super) is_changed: bool,
-    /// Messages that the destination had delivered and skipped at the last look, for the metrics.
+    /// The destination's totals of (delivered, skipped) messages when they were last added to the metrics.
     pub(super) counted: (u64, u64),
-    /// The destination's turn in which its receiver's line woke it last.
+    /// The destination's turn at the last wakeup from the receiver's wait queue (see `probes.rs`). The destination does
+    /// not wait again in that turn.
     pub(super) woken_in: Option<Turn>,
-    /// The time from which the destination counts as idle; `None` if it has had nothing to deliver.
+    /// When the destination was last in use, which starts the idle timeout; `None` if there has been nothing to
+    /// deliver.
     pub(super) used_at: Option<Instant>,
 }
 
-/// A consumer's subscription.
+/// A consumer's subscription to a destination or a prefix.
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     pub(super) key: SubscriptionKey,
@@ -87,38 +93,38 @@ pub(crate) struct Subscriber {
     pub(super) last_seen: Arc<LastSeen>,
     pub(super) push: UnboundedSender<DeliverPush>,
     pub(super) phase: GrantPhase,
-    /// Name of the holder that was last reported to the waiting subscriber.
+    /// The holder's name that this subscriber was last told while waiting, kept to avoid repeating the notice.
     pub(super) announced_holder: Option<String>,
 }
 
 /// Progress of a subscription toward its grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GrantPhase {
-    /// Waits for the grant; so does a holder that has come back, until it is granted again.
+    /// The subscription waits for the grant. A holder that has reconnected also waits, until it is granted again.
     Waiting,
     /// A `Grant` was proposed for the subscription while the destination's epoch was `above`. Sending starts once the
     /// state names this consumer as the holder under a higher epoch.
     Granted { above: Epoch },
 }
 
-/// Deliveries sent under one epoch.
+/// The progress of sending to the grant's holder under one epoch.
 #[derive(Debug)]
 pub(super) struct Active {
     pub(super) subscription: SubscriptionKey,
     pub(super) epoch: Epoch,
-    /// The highest sequence sent or passed over.
+    /// The highest sequence that was sent, or passed over because it is for other destinations.
     pub(super) sent: Sequence,
-    /// The last message that was sent under this epoch, from feature level 7 on.
+    /// The last message, not counting skip markers, that was sent under this epoch. Always zero below feature level 7.
     last_message: Sequence,
-    /// Sequences sent and not acknowledged, with the lengths of their payloads.
+    /// The unacknowledged sequences in order, each with its payload size in bytes.
     unacknowledged: VecDeque<(Sequence, u32)>,
-    /// The sum of those lengths.
+    /// The total payload size of the deliveries in `unacknowledged`.
     unacknowledged_bytes: u64,
-    /// Until the checkpoint moves beyond this sequence, only the head is sent, as a probe.
+    /// While set, only the head is sent, as a probe. Cleared when the checkpoint moves beyond this sequence.
     probe: Option<Sequence>,
     /// The destination's [`last_try`] when this epoch began.
     began_after: Option<(Sequence, usize, WallTime)>,
-    /// The queue's `answered` head, once it was sent under this epoch.
+    /// The value taken from `DeliveryQueue::answered_head` when that head was sent again under this epoch.
     answered_before: Option<Sequence>,
     pub(super) relay: Option<Box<Relay>>,
 }
@@ -163,13 +169,13 @@ impl DeliveryQueue {
             .position(|subscriber| subscriber.key == key)
     }
 
-    /// The subscriber that gets the deliveries.
+    /// Returns the subscriber that currently gets the deliveries.
     pub(super) fn served(&self) -> Option<&Subscriber> {
         self.subscribers
             .get(self.at(self.active.as_ref()?.subscription)?)
     }
 
-    /// Adds a subscriber at the end of the line.
+    /// Adds a subscriber behind all others.
     pub(super) fn line_up(&mut self, subscriber: Subscriber) {
         if self.subscribers.is_empty() {
             // Most destinations have one subscriber, but the first push would allocate space for four.
@@ -178,7 +184,8 @@ impl DeliveryQueue {
         self.subscribers.push_back(subscriber);
     }
 
-    /// Removes a subscriber. A holder's absence counts from the time at which it was last seen.
+    /// Removes the subscriber at index `at`. If that is the holder, sending stops, and the wait for a reconnect counts
+    /// from when the holder was last seen.
     pub(super) fn remove(&mut self, at: usize) -> Option<Subscriber> {
         let gone = self.subscribers.remove(at)?;
         if self
@@ -202,7 +209,7 @@ impl DeliveryQueue {
         sent ^ self.counted.0 ^ u64::from(credits)
     }
 
-    /// Returns true if its consumer goes on under the same grant, so that at most the checkpoint has moved.
+    /// Returns true if sending continues under the same grant and epoch, so that at most the checkpoint has moved.
     pub(super) fn goes_on(&self, interface: &Interface, destination: &Destination) -> bool {
         let active = self.active.as_ref();
         active.is_some_and(|active| active.epoch == destination.epoch)
@@ -236,7 +243,7 @@ impl DeliveryQueue {
         })
     }
 
-    /// Adds this queue to `changed`, the queues that may have something to send, unless it is already there.
+    /// Adds this queue to `changed`, the queues that may have something to send, unless already listed.
     pub(super) fn list(&mut self, changed: &mut Vec<DestinationKey>) {
         if !self.is_changed {
             self.is_changed = true;
@@ -244,8 +251,8 @@ impl DeliveryQueue {
         }
     }
 
-    /// Follows the applied grant. It stops sending if no subscriber holds the grant, and restarts behind the checkpoint
-    /// if the epoch or the subscription is new.
+    /// Reconciles this queue with the grant in the state. Sending stops if no subscriber holds the grant, and restarts
+    /// after the checkpoint if the epoch or the subscription is new.
     ///
     /// For example, 5 to 8 are sent under epoch 3, and the consumer acknowledges 5 and reconnects. Under epoch 4
     /// sending restarts at 6, and `sent_before` records that everything up to 8 may have been sent.
@@ -301,17 +308,20 @@ impl DeliveryQueue {
         });
     }
 
-    /// Notes if the epoch has ended with an answer to the head, and no earlier delivery of that is in doubt.
+    /// Sets `answered_head` if the epoch ended because the consumer answered the head, and no earlier delivery of that
+    /// head is left unanswered. The head is then sent again without being marked as a possible repeat.
     ///
-    /// For example, 5 to 7 are sent for the first time, and the consumer asks to retry 5. Then 5 comes again unmarked,
-    /// and 6 and 7 with a repeat. If the consumer asks to retry 6 too, 6 keeps its mark.
+    /// For example, 5 to 7 are sent for the first time, and the consumer asks to retry 5. Then 5 is sent again
+    /// unmarked, and 6 and 7 are marked. If the consumer asks to retry 6 too, 6 keeps its mark, because its first
+    /// delivery was never answered.
     fn note_answer(&mut self, destination: &Destination) {
         let Some(active) = &self.active else {
             return;
         };
         let head = destination.checkpoint.next();
         let was_certain = head > self.sent_before || active.answered_before == Some(head);
-        // The leader's own check of a position adds a try as well, while the head may be with the receiver.
+        // When the leader's position check finds the receiver behind, that also records a try. Such a try is not an
+        // answer: the head may still be in flight to the receiver.
         let gap = destination.extension.gap;
         let is_behind = gap.is_some_and(|gap| gap.phase == GapPhase::Missing);
         let is_answered =
@@ -321,7 +331,7 @@ impl DeliveryQueue {
         }
     }
 
-    /// Stops sending under an epoch.
+    /// Stops sending under the current epoch, and records how far sending got.
     fn stop(&mut self) {
         if let Some(active) = self.active.take() {
             self.sent_before = self.sent_before.max(active.sent);
@@ -329,7 +339,7 @@ impl DeliveryQueue {
         }
     }
 
-    /// Stops sending while the interface is quarantined: every consumer waits until that is lifted.
+    /// Stops sending because the interface is quarantined. Every subscriber waits until the quarantine is lifted.
     pub(super) fn quarantined(&mut self) {
         self.stop();
         for subscriber in &mut self.subscribers {
@@ -338,7 +348,8 @@ impl DeliveryQueue {
         }
     }
 
-    /// Sends what is released, as far as the subscriber's credits go.
+    /// Sends released messages to the active subscriber, as far as its credits and the destination's `max_in_flight`
+    /// allow.
     pub(super) fn pump(
         &mut self,
         level: FeatureLevel,
@@ -379,8 +390,8 @@ impl DeliveryQueue {
         let head = || interface.slot(destination.checkpoint.next());
         if interface.has_work_left && head().is_some_and(|head| !head.destinations.contains(number))
         {
-            // The checkpoint has yet to pass over messages for other destinations. A consumer can refuse only the head,
-            // so wait until the next message for this destination has become the head.
+            // The checkpoint has yet to pass over messages for other destinations. A consumer can retry or reject only
+            // the head, so wait until the next message for this destination has become the head.
             return;
         }
         let last = interface.sendable_through(number);
@@ -391,8 +402,9 @@ impl DeliveryQueue {
             && active.sent < last
         {
             // After an answer, apply is only certain to pass over `PASSED_AT_ONCE` (10,000) sequences that are for
-            // other destinations. Sending further ahead could draw a refusal of a message that is not yet the head. For
-            // example, if only 1 and 15,000 are for this destination, 15,000 is not sent while 1 is unacknowledged.
+            // other destinations. If we sent further ahead, the consumer might retry or reject a message that is not
+            // yet the head. For example, if only 1 and 15,000 are for this destination, 15,000 is not sent while 1 is
+            // unacknowledged.
             let ahead = active.sent.0.saturating_sub(destination.checkpoint.0);
             if ahead >= PASSED_AT_ONCE + active.unacknowledged.len() as u64 {
                 break;
@@ -496,12 +508,13 @@ impl Subscriber {
         }
     }
 
-    /// The time at which it loses what it holds, unless it is seen again.
+    /// Returns the time at which this subscriber times out and loses the grant or prefix, unless another heartbeat
+    /// arrives first.
     pub(super) fn silent_at(&self) -> Instant {
         self.last_seen.at() + SILENCE_MAX
     }
 
-    /// Tells the consumer for whom it waits, unless it knows.
+    /// Tells a waiting consumer who holds the grant, unless the consumer was already told that name.
     pub(super) fn tell_waiting(&mut self, holder: &str) {
         if self.announced_holder.as_deref() != Some(holder) {
             self.announced_holder = Some(holder.to_owned());
@@ -538,12 +551,13 @@ impl Subscriber {
     }
 }
 
-/// The value for [`DeliveryQueue::unanswered`].
+/// Identifies a destination's head and its current suspension. This is the value for [`DeliveryQueue::unanswered`].
 pub(super) fn head_of(destination: &Destination) -> (Sequence, ClusterTime) {
     (destination.checkpoint.next(), destination.suspended_until)
 }
 
-/// Identifies the latest unsuccessful try of the head, if there was one.
+/// Identifies the latest unsuccessful try of the head, if there was one, as (checkpoint, number of tries, time of the
+/// try).
 fn last_try(destination: &Destination) -> Option<(Sequence, usize, WallTime)> {
     let tries = &destination.tries;
     Some((destination.checkpoint, tries.len(), tries.last()?.at))

@@ -1,4 +1,5 @@
-//! Keeps a destination's head from being sent until its receiver's line wakes it.
+//! Holds back the head of a destination whose receiver is failing, until the receiver's wait queue (see `probes.rs`)
+//! wakes the destination.
 
 use super::now::Now;
 use super::probes::Waiting;
@@ -8,7 +9,8 @@ use ordo_core::limits::PROBE_MS;
 use ordo_core::{Destination, Interface, State};
 
 impl Releaser {
-    /// Returns true if a destination waits and has not been woken, and puts it in line.
+    /// Returns true if a destination must wait for its receiver and has not been woken yet. Updates the receiver's wait
+    /// queue accordingly.
     #[inline]
     pub(super) fn waits(
         &mut self,
@@ -26,7 +28,8 @@ impl Releaser {
         self.probes.follow(key, waiting)
     }
 
-    /// Lets the destinations send whose turn has come. One that cannot send now does so as soon as it can.
+    /// Allows the destinations that their wait queues have woken to send again. A destination that cannot send right
+    /// now stays woken, and sends as soon as it can.
     pub(super) fn wake_waiters(&mut self, state: &State, now: Now) {
         let can_be_tried = |key| {
             find(state, key).is_some_and(|(interface, destination)| {

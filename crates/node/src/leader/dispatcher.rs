@@ -1,8 +1,10 @@
-//! Hands messages to workers: by credits, fair across interfaces, each interface's lowest sequence first.
+//! Assigns messages to workers: within each worker's credits, fairly across interfaces, and lowest sequence first
+//! within an interface.
 //!
-//! Assignments and leases exist only here and die with the leader; the turn that a report carries decides what it may
-//! still do. A loss is a command. Leases and graces count in cluster time, which a pause of the leader moves by a
-//! second at most: the reports that piled up meanwhile are received before any lease ends.
+//! Assignments and leases exist only in the leader's memory. Whether a late report still counts depends on the turn
+//! that it carries. Only losses are proposed to the log. Leases and reconnect grace periods are measured in cluster
+//! time, which advances by at most a second while the leader's process is paused. Reports that piled up during such a
+//! pause are therefore received before any lease expires.
 
 use super::chains;
 use super::deadlines::Deadlines;
@@ -30,71 +32,75 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
-/// Workers whose leases or graces end in one tick. Where a network fails a thousand vanish together, each with tens of
-/// messages.
+/// Maximum number of workers whose leases or grace periods one tick expires. A network failure can disconnect a
+/// thousand workers together, each with tens of messages.
 const WORKERS_AT_ONCE: usize = 32;
 
-/// Messages that are given out in one round, or a few more. A new leader may have some for each of a thousand workers.
+/// Soft limit on the number of messages assigned in one round. A new leader may have work for each of a thousand
+/// workers.
 const ASSIGNED_AT_ONCE: usize = 4_096;
 
-/// A loss to be proposed.
+/// The loss of an assignment, waiting to be proposed as a `Loss` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lost {
     pub(crate) message: MessageRef,
     pub(crate) stage: StageNumber,
     pub(crate) turn: Turn,
     pub(crate) reason: String,
-    /// True if the worker's lease passed, false if it vanished.
+    /// True if the lease expired, false if the worker disconnected.
     pub(crate) timed_out: bool,
-    /// True if it does not count against the message.
+    /// True if the loss does not count toward the message's `max_losses`.
     pub(crate) excused: bool,
     /// True if the assignment had a chain.
     pub(crate) chain: bool,
-    /// The length of the worker's prefix, from feature level 8 on.
+    /// The length of the worker's interface prefix in bytes. Always 0 below feature level 8.
     pub(crate) prefix_bytes: u8,
 }
 
 /// Assigns messages to workers, and watches their leases.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
-    /// Stage names and the numbers of their queues.
+    /// Maps each stage name to its index in `queues`.
     pub(super) stages: BTreeMap<String, usize>,
     pub(super) queues: Vec<ReadyQueues>,
-    /// Numbers of queues that no stage uses any more.
+    /// Indexes in `queues` that no stage uses any more, and that can be reused.
     vacant: Vec<usize>,
-    /// Configuration of each interface, as it was last seen.
+    /// The last known configuration of each interface that is not quarantined.
     configs: FixedMap<InterfaceId, Arc<InterfaceConfig>>,
-    /// Number of those interfaces that have a stage of this name.
+    /// For each stage name, the number of interfaces in `configs` that have such a stage.
     named: BTreeMap<String, usize>,
     pub(super) workers: BTreeMap<SessionId, Worker>,
     pub(super) sessions: BTreeMap<WorkerId, SessionId>,
-    /// Stages and prefixes whose workers may have capacity, and whose interfaces may have something ready. For all
-    /// others there is nothing to assign, or nobody to assign it to.
+    /// The worker pools, as (queue index, interface prefix), that may have both a worker with capacity and a ready
+    /// message. Other pools need not be examined.
     woken: RoundRobin<(usize, Arc<str>)>,
-    /// Stages and interface prefixes for which an isolated message may find a worker, each with the position from which
-    /// to go on.
+    /// Pending searches for isolated messages that may now find a worker. The key is (queue index, interface prefix),
+    /// and the value is the position at which the search resumes.
     pub(super) touched: BTreeMap<(usize, Arc<str>), (Cursor, Sequence)>,
+    /// The current assignment of each message that a worker holds.
     pub(super) held: FixedMap<MessageRef, Held>,
     /// Messages that must not be assigned before a certain time.
     pub(super) delayed: BTreeSet<(ClusterTime, MessageRef)>,
     pub(super) stage_timers: StageTimers,
     pub(super) probes: Probes<StageWaiter>,
     pub(super) retries: Retries,
-    /// Next deadline of each worker: its first lease to end, or the end of its grace.
+    /// The next deadline of each worker: the earliest lease expiry, or the end of the reconnect grace period.
     pub(super) deadlines: Deadlines<ClusterTime, SessionId>,
+    /// The end of a new leader's grace period. Nothing is assigned earlier, so that workers can reconnect and keep
+    /// their assignments.
     pub(super) opens_at: Instant,
     /// Workers with assignments that are not sent yet.
     dirty: Vec<SessionId>,
-    /// Workers that get nothing until they hold nothing, and the end of each reservation.
+    /// Workers that are being drained so that an isolated message can run alone, each with the reservation's deadline.
     pub(super) reserved: Vec<(SessionId, ClusterTime)>,
     pub(super) losses: Vec<Lost>,
     pub(super) recent_losses: RecentLosses,
-    /// Entries looked at so far. Tests compare it with the amount of work there was.
+    /// Number of items examined so far. Tests use this count to check that the cost is proportional to the work done.
     pub(super) steps: u64,
 }
 
 impl Dispatcher {
-    /// Creates a new leader's dispatcher: every PENDING message is ready, or will be.
+    /// Creates a new leader's dispatcher, and queues every PENDING message of the state.
     pub(crate) fn new(state: &State, now: Now) -> Self {
         let mut dispatcher = Self {
             stages: BTreeMap::new(),
@@ -125,8 +131,9 @@ impl Dispatcher {
         dispatcher
     }
 
-    /// Follows a new interface, a changed configuration or the interface's end. Messages stay where they are: they are
-    /// scanned only when the interface is seen for the first time, or again after it was quarantined.
+    /// Updates the dispatcher after an interface was created, reconfigured, quarantined or deleted. Queued messages
+    /// stay in place. An interface's messages are scanned only when the interface is first seen, or after a quarantine
+    /// ends.
     pub(crate) fn configured(&mut self, state: &State, id: InterfaceId, now: Now) {
         let interface = state.interface(id);
         let Some(interface) = interface.filter(|interface| interface.quarantined().is_none())
@@ -145,8 +152,8 @@ impl Dispatcher {
         }
     }
 
-    /// Forgets an interface that is deleted or quarantined: none of its messages is assigned until it is scanned again.
-    /// Workers keep what they have of it until they report, or their leases end.
+    /// Forgets an interface that was deleted or quarantined, so that none of its messages is assigned until the next
+    /// scan. Existing assignments last until their workers report or their leases expire.
     fn forget_interface(&mut self, id: InterfaceId) {
         let Some(config) = self.configs.remove(&id) else {
             return;
@@ -161,7 +168,7 @@ impl Dispatcher {
         }
     }
 
-    /// Notes that one interface less has a stage of this name.
+    /// Decrements the count of interfaces that have a stage with this name.
     fn unname(&mut self, stage: &str) {
         if let Some(count) = self.named.get_mut(stage) {
             *count -= 1;
@@ -193,8 +200,8 @@ impl Dispatcher {
         self.review_waiters(state, interface.id, now);
     }
 
-    /// Looks at every PENDING message of an interface. There may be millions when this node begins to lead, so those
-    /// that are simply ready are queued together.
+    /// Queues every PENDING message of an interface. A new leader may find millions, so messages that need no special
+    /// handling are queued in bulk.
     fn scan(&mut self, state: &State, interface: &Interface, now: Now) {
         let mut ready = vec![Vec::new(); interface.config.by_number().len()];
         // Everything up to the watermark is final.
@@ -229,15 +236,16 @@ impl Dispatcher {
         }
     }
 
-    /// Reads a little of what is known of each of these messages, which one is about to look at in turn: as
-    /// [`State::read_ahead`] does for interfaces.
+    /// Prefetches the assignment records of these messages into the CPU cache, before the caller handles them one by
+    /// one. [`State::read_ahead`] does the same for interfaces.
     pub(crate) fn read_ahead(&self, messages: impl Iterator<Item = MessageRef>) {
         let held = messages.filter_map(|message| self.held.get(&message));
         black_box(held.fold(0, |read, held| read ^ held.turn.0));
     }
 
-    /// Queues a PENDING message that no worker holds, or holds any longer. One that lost its worker goes to another, if
-    /// there is one, as long as this leader remembers which it was.
+    /// Queues a PENDING message that is not assigned in the current turn. An assignment from an earlier turn is freed
+    /// first. After a loss, the message goes to a different worker if there is one, provided that this leader remembers
+    /// the previous worker.
     pub(crate) fn work(&mut self, state: &State, message: MessageRef, now: Now) {
         let Some(interface) = state.interface(message.interface) else {
             return;
@@ -269,7 +277,8 @@ impl Dispatcher {
         }
     }
 
-    /// Queues a PENDING message that does not wait for its dependency, or has been woken.
+    /// Queues a PENDING message as delayed, isolated or ready. The caller has checked that the message is not waiting
+    /// for its dependency, or has woken the message from that wait.
     #[inline]
     pub(super) fn enqueue(
         &mut self,
@@ -293,7 +302,8 @@ impl Dispatcher {
         }
     }
 
-    /// Notes that an interface has something ready: the workers that serve it are to be looked at.
+    /// Schedules the worker pools that serve an interface for the next dispatch, because the interface has a ready
+    /// message in this queue.
     pub(super) fn wake(&mut self, queue: usize, interface: &str) {
         for (prefix, pool) in self.queues[queue].pools.serving(interface) {
             self.steps += 1;
@@ -303,7 +313,7 @@ impl Dispatcher {
         }
     }
 
-    /// Notes that a worker may have capacity, for each of its stages.
+    /// Adds a worker that has capacity to the free list of each pool that the worker belongs to, unless already listed.
     pub(super) fn has_capacity(&mut self, session: SessionId) {
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
@@ -322,6 +332,7 @@ impl Dispatcher {
         }
     }
 
+    /// Returns the index of a stage's ready queue, and creates the queue if needed.
     pub(super) fn queue_of(&mut self, stage: &str) -> usize {
         if let Some(queue) = self.stages.get(stage) {
             return *queue;
@@ -338,13 +349,13 @@ impl Dispatcher {
         queue
     }
 
-    /// Removes a worker from these queues. Workers name any stages they like, so a queue that nobody else needs goes
-    /// with it.
+    /// Removes a worker from the pools of these queues. Workers can name arbitrary stages, so a queue that is left
+    /// unused is freed too.
     pub(super) fn unserve(&mut self, session: SessionId, queues: Vec<usize>, prefix: &Arc<str>) {
         for queue in queues {
             self.queues[queue].pools.leave(prefix, session);
             if self.queues[queue].has_isolated(prefix) {
-                // Messages that it would have got may find another worker.
+                // Isolated messages that were waiting for this worker may now go to another.
                 self.touch(queue, prefix);
             }
             self.vacate(queue);
@@ -360,12 +371,13 @@ impl Dispatcher {
         }
     }
 
-    /// The names among `stages` that no interface has.
+    /// Returns the names in `stages` that are not a stage of any interface.
     pub(super) fn unknown(&self, stages: &[String]) -> Vec<String> {
         let is_unknown = |stage: &&String| !self.named.contains_key(*stage);
         stages.iter().filter(is_unknown).cloned().collect()
     }
 
+    /// Ends a message's assignment, if it has one, and returns the capacity to the worker. The message is not requeued.
     pub(super) fn free(&mut self, message: MessageRef) {
         let Some(held) = self.held.remove(&message) else {
             return;
@@ -386,7 +398,8 @@ impl Dispatcher {
 
     // ----- time -----
 
-    /// Ends leases and graces that have expired. The next tick is due at once where there are more.
+    /// Handles expired leases and reconnect grace periods, for at most `WORKERS_AT_ONCE` workers. If more have expired,
+    /// the next tick is due immediately.
     pub(crate) fn tick(&mut self, state: &State, now: Now) {
         for _ in 0..WORKERS_AT_ONCE {
             let Some(session) = self.deadlines.pop_due(now.cluster) else {
@@ -415,8 +428,8 @@ impl Dispatcher {
         }
     }
 
-    /// Ends a worker's expired leases. Extensions don't move a lease in the list, so each is looked at when it would
-    /// have ended without them.
+    /// Handles a worker's expired leases. An extension does not reschedule a lease's check, so each lease is checked at
+    /// the original expiry, and an extended lease is rescheduled here.
     fn end_leases(&mut self, state: &State, session: SessionId, now: Now) {
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
@@ -450,7 +463,8 @@ impl Dispatcher {
             } else {
                 format!("worker {name} did not report within its lease")
             };
-            // A lease of what was cancelled or deleted ends even if the worker extends it.
+            // The lease of a canceled or deleted message expires even if the worker extends it. Only a message that is
+            // still current shows that the worker is unresponsive.
             if current_turn(state, message) == Some(held.turn) {
                 silent.store(true, Ordering::Relaxed);
             }
@@ -469,8 +483,8 @@ impl Dispatcher {
         std::mem::take(&mut self.losses)
     }
 
-    /// Releases messages whose loss was applied, or could not be proposed: in the latter case they are simply ready
-    /// again.
+    /// Frees the assignments whose proposed losses were applied or have failed, and requeues their messages. After a
+    /// failed proposal, a message is simply ready again.
     pub(crate) fn lost(
         &mut self,
         state: &State,
@@ -489,7 +503,8 @@ impl Dispatcher {
         }
     }
 
-    /// The next time at which there is work to do even if nothing else happens, by either clock.
+    /// Returns the next deadline in monotonic time and the next in cluster time. The dispatcher must run by then even
+    /// if no event arrives.
     pub(crate) fn next(&self, now: Now) -> (Option<Instant>, Option<ClusterTime>) {
         let opens = (now.instant < self.opens_at).then_some(self.opens_at);
         let delayed = self.delayed.first().map(|(at, _)| *at);
@@ -513,11 +528,12 @@ impl Dispatcher {
         (opens, due.chain(reserved).min())
     }
 
-    // ----- work -----
+    // ----- assigning -----
 
-    /// Assigns what is ready to workers with capacity.
+    /// Assigns ready messages to workers that have capacity.
     pub(crate) fn dispatch(&mut self, state: &State, now: Now) {
-        // What was cancelled, or deleted with its interface, is not waited for until its time.
+        // Requeue the delayed messages that are due. Messages that were canceled, or deleted with their interface, are
+        // dropped without waiting for their time.
         while let Some((at, message)) = self.delayed.first().copied()
             && (at <= now.cluster || current_turn(state, message).is_none())
         {
@@ -531,11 +547,12 @@ impl Dispatcher {
         self.look_at_stages(state, now);
         self.end_reservations(now);
         self.assign_isolated(state, now, true);
-        // A worker may be reserved for a message that has just gone to another.
+        // A worker may be reserved for an isolated message that has just gone to another worker.
         self.end_reservations(now);
         self.fill_all(state, now);
         if !self.woken.is_empty() {
-            // Workers that are not filled yet would seem to have nothing else to do.
+            // The round hit its limit. Workers that are not filled yet would wrongly look idle to the second pass over
+            // isolated messages.
             return;
         }
         self.assign_isolated(state, now, false);
@@ -544,7 +561,8 @@ impl Dispatcher {
         }
     }
 
-    /// Fills all workers, in turns. Where there is too much to give out, the next round goes on.
+    /// Assigns ready messages to the workers of all woken pools, round robin. Stops after about `ASSIGNED_AT_ONCE`
+    /// messages, and leaves the rest to the next round.
     fn fill_all(&mut self, state: &State, now: Now) {
         self.assign_retries(state, now);
         let most = self.held.len() + ASSIGNED_AT_ONCE;
@@ -558,8 +576,8 @@ impl Dispatcher {
         self.assign_retries(state, now);
     }
 
-    /// Gives one worker with this prefix its share of what is ready in the stage. Returns false if no worker had
-    /// capacity, or nothing was ready.
+    /// Assigns one worker of the pool (`queue`, `prefix`) its share of the stage's ready messages. Returns false if no
+    /// worker had capacity, or nothing was ready.
     fn fill(&mut self, state: &State, queue: usize, prefix: &Arc<str>, now: Now) -> bool {
         let ready = &mut self.queues[queue];
         let Some((session, batch, capacity)) =
@@ -596,7 +614,7 @@ impl Dispatcher {
         true
     }
 
-    /// Gives a worker messages that are ready in a stage.
+    /// Assigns these ready messages to a worker: starts their leases, and adds them to the worker's next frame.
     pub(super) fn assign(
         &mut self,
         state: &State,
@@ -649,7 +667,7 @@ impl Dispatcher {
         self.look_at_leases(session);
     }
 
-    /// Sends the assignments gathered.
+    /// Sends each worker the assignments that were collected in this round.
     pub(crate) fn flush(&mut self) {
         for session in std::mem::take(&mut self.dirty) {
             let Some(worker) = self.workers.get_mut(&session) else {
@@ -660,19 +678,20 @@ impl Dispatcher {
             if let Some(push) = worker.push.as_ref()
                 && !frame.is_empty()
             {
-                // A stream that has ended reports that itself.
+                // A send error can be ignored: a stream that has ended notifies the dispatcher itself.
                 let _ = push.send(WorkPush::Assignments(frame));
             }
         }
     }
 
-    /// True while a period runs that outlives this leader, so that the log has to carry cluster time on.
+    /// Returns true while a backoff, deferral, suspension or probe waits for a cluster time. The leader must then keep
+    /// recording cluster time in the log, so that its successor does not repeat the wait.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.delayed.is_empty() || self.stage_timers.is_waiting() || self.probes.next().is_some()
     }
 }
 
-/// A message's interface, its slot and the stage that it stands in.
+/// Looks up a message's interface and slot, and the configuration of the message's current stage.
 pub(super) fn staged(
     state: &State,
     message: MessageRef,
@@ -683,8 +702,8 @@ pub(super) fn staged(
     Some((interface, slot, stage))
 }
 
-/// The next worker with capacity and this prefix, its batch and its capacity. Those without capacity are dropped from
-/// the list until they have some again.
+/// Returns the next worker with capacity in the pool for `prefix`, as (session, batch size, capacity). Workers without
+/// capacity are dropped from the pool's free list until they have capacity again.
 fn next_free(
     ready: &mut ReadyQueues,
     prefix: &str,
@@ -697,8 +716,9 @@ fn next_free(
         let session = *pool.free.first()?;
         if let Some(worker) = workers.get_mut(&session) {
             let capacity = worker.capacity();
-            // One with capacity that is not listed was silent, and its stream is about to say that it has spoken. Only
-            // that lists it for all of its stages: given something now, it would pass for listed in this one alone.
+            // A worker that has capacity but is not `listed` was unresponsive, and an `Event::WorkerSpoke` is about to
+            // arrive. Only that event lists the worker in all of its stages. An assignment now would set `listed`
+            // although the worker is in this stage's free list only.
             if worker.listed && capacity > 0 {
                 return Some((session, worker.batch, capacity));
             }
@@ -708,7 +728,7 @@ fn next_free(
     }
 }
 
-/// The turn of a message while it is PENDING.
+/// Returns a message's turn, or `None` unless the message is PENDING.
 pub(super) fn current_turn(state: &State, message: MessageRef) -> Option<Turn> {
     let slot = state.interface(message.interface)?.slot(message.sequence)?;
     (slot.status == Status::Pending).then_some(slot.turn)

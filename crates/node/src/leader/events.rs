@@ -1,4 +1,4 @@
-//! The input of the loops other than applied entries: changes of leadership, timers, clients and queries.
+//! The inputs of the leader loops other than applied entries: changes of leadership, timers, clients and queries.
 //!
 //! The machine thread runs events and apply batches in order of arrival. An event therefore sees the state at one
 //! applied index, and needs no lock.
@@ -14,101 +14,101 @@ use std::fmt;
 
 /// An event for the leader's loops.
 pub enum Event {
-    /// This node leads, and the term's first entry is applied.
+    /// This node has become the leader, and its term's first entry is applied.
     Lead {
-        /// The term.
+        /// The Raft term in which this node leads.
         term: u64,
     },
-    /// This node no longer leads.
+    /// This node is no longer the leader.
     Follow,
     /// A deadline may have passed.
     Tick,
-    /// Result of a proposal made by the loops.
+    /// A proposal by the leader loops has completed or failed.
     Proposed {
-        /// The proposal.
+        /// Identifies what was proposed.
         tag: Tag,
-        /// Its result.
+        /// The replies to the proposal's commands, or the error.
         result: Proposed,
     },
     /// A worker opened a stream.
     WorkerJoined(WorkerHello),
-    /// A worker changes the number of assignments that it wants to hold.
+    /// A worker changed its credits, the maximum number of assignments to hold at once.
     WorkerCredits {
-        /// Its stream.
+        /// The worker's stream.
         session: SessionId,
-        /// Its new credits.
+        /// The new number of credits.
         credits: u32,
     },
     /// A worker extends leases.
     WorkerExtends {
-        /// Its stream.
+        /// The worker's stream.
         session: SessionId,
-        /// The assignments.
+        /// The assignments whose leases are extended.
         holds: Vec<HeldAssignment>,
     },
-    /// A worker's stream is not being read, so its reports and extensions cannot arrive.
+    /// The node has paused reading a worker's stream, so the worker's reports and lease extensions cannot arrive.
     WorkerHeldBack {
-        /// Its stream.
+        /// The worker's stream.
         session: SessionId,
-        /// Time within which none of its leases may end.
+        /// None of the worker's leases may expire within this many milliseconds from now.
         lease_ms: u64,
     },
-    /// A worker that had lost a lease has sent a frame again.
+    /// A worker that was marked unresponsive after a lease expired has sent a frame again.
     WorkerSpoke {
-        /// Its stream.
+        /// The worker's stream.
         session: SessionId,
     },
-    /// A worker is leaving: it finishes what it holds and gets nothing new.
+    /// A worker is shutting down, and will finish the current assignments but get no new ones.
     WorkerDrains {
-        /// Its stream.
+        /// The worker's stream.
         session: SessionId,
     },
-    /// Assignments that were reported, or could not be sent.
+    /// Some of a worker's assignments have ended, because they were reported or could not be sent.
     WorkerFreed {
-        /// Its stream.
+        /// The worker's stream.
         session: SessionId,
-        /// The assignments.
+        /// The assignments that have ended.
         freed: Vec<Freed>,
     },
     /// A worker's stream ended.
     WorkerLeft {
-        /// Its stream.
+        /// The worker's stream.
         session: SessionId,
-        /// True if the node ended it because the worker's access has ended.
+        /// True if the node closed the stream because the worker's access has ended.
         excused: bool,
     },
-    /// A consumer subscribes.
+    /// A consumer subscribes to one destination of one interface.
     Subscribe(SubscribeEvent),
     /// A consumer subscribes to a prefix.
     Claim(Box<ClaimEvent>),
-    /// A consumer's roles now allow these parts of the prefix to which it has subscribed.
+    /// A consumer's roles have grown, so its prefix subscription now covers these parts of the requested prefix.
     ExtendClaim(SubscriptionKey, Vec<ordo_core::PrefixKey>),
-    /// The owner of a prefix leaves the interface of this name to others.
+    /// The owner of a prefix gives up the named interface, so that other consumers can get the grant.
     Yield(SubscriptionKey, String),
     /// A consumer gives up a grant, or its place in the queue for one.
     Unsubscribe(SubscriptionKey),
-    /// A relay says what it is doing under its grant.
+    /// The relay that holds a destination's grant reports its status.
     RelayReport(crate::ids::DestinationKey, ordo_wire::v1::RelayReport),
-    /// A consumer's receiver may have lost messages.
+    /// A consumer asks for a check of the stored positions, because the receiver may have lost messages.
     CheckPositions(SessionId),
-    /// A consumer answers its stream's queries for positions.
+    /// A consumer answers the last batch of position queries on its stream, in the order of the queries.
     Positions(SessionId, Vec<StoredPosition>),
     /// A consumer's stream ended.
     ConsumerLeft {
-        /// Its stream.
+        /// The consumer's stream.
         session: SessionId,
-        /// Its subscriptions, or some of many: those come in several events.
+        /// The numbers of the stream's subscriptions. A stream with many subscriptions splits them over several events.
         numbers: Vec<u32>,
     },
     /// A producer begins to wait for the outcome of messages in a stage.
     BeginWait(WaitKey, Box<OutcomeWait>),
-    /// The time of such a wait is over, or its producer has left.
+    /// The wait that `BeginWait` started has timed out, or the producer has disconnected.
     EndWait(WaitKey),
     /// A query, answered at one applied index.
     Ask(Question),
 }
 
-/// A query about the state and the leader's work in flight.
+/// A query that reads the state and the leader's work in flight, on the machine thread.
 pub type Question = Box<dyn FnOnce(LeaderView<'_>) + Send>;
 
 impl fmt::Debug for Event {

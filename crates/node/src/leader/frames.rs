@@ -1,8 +1,8 @@
-//! What client streams and the loops send each other: hellos, subscriptions, assignments and deliveries.
+//! The data that client streams and the leader loops exchange: hellos, subscriptions, assignments and deliveries.
 //!
-//! The loops run on the machine thread and must not wait. A frame therefore only names a message's body, and the stream
-//! reads the body when it sends it. The channels have no limit of their own, because the client's credits bound what is
-//! pushed.
+//! The loops run on the machine thread and must not wait. A frame therefore carries only the id of a message's body,
+//! and the stream reads the body just before sending. The channels are unbounded, because the client's credits already
+//! limit how much is pushed.
 
 use crate::ids::{MessageRef, SessionId, SubscriptionKey};
 use ordo_core::{
@@ -17,76 +17,77 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// A worker's identity, stable over its reconnects.
+/// A worker's id, which stays the same across reconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub Uuid);
 
-/// An assignment, in the words of the worker that holds it.
+/// An assignment that a worker claims to hold, as in a hello or a lease extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldAssignment {
-    /// The message.
+    /// The assigned message.
     pub message: MessageRef,
     /// The stage's name.
     pub stage: String,
-    /// The turn it was assigned in.
+    /// The message's turn at the time of the assignment.
     pub turn: Turn,
-    /// How far the worker is, if the assignment has a chain.
+    /// The stage that the worker has reached, if the assignment has a chain.
     pub running: Option<RunningStage>,
 }
 
-/// The stage of a chain that a worker is running, or ran last.
+/// The stage of a chain that a worker is running now, or ran last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningStage {
     /// The stage's name.
     pub name: String,
-    /// Milliseconds since it began.
+    /// Milliseconds since the worker began this stage.
     pub ms: u32,
 }
 
 /// An assignment that its worker no longer holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Freed {
-    /// The message.
+    /// The message that was assigned.
     pub message: MessageRef,
-    /// The turn it was assigned in.
+    /// The message's turn at the time of the assignment.
     pub turn: Turn,
 }
 
-/// A worker that connects, or reconnects.
+/// The introduction of a worker that connects or reconnects.
 #[derive(Debug)]
 pub struct WorkerHello {
-    /// Its stream.
+    /// The worker's new stream.
     pub session: SessionId,
-    /// Its identity.
+    /// The worker's id, which stays the same across reconnects.
     pub worker: WorkerId,
-    /// The authenticated caller that it belongs to.
+    /// The identity that the worker authenticated as, if any.
     pub identity: Option<Arc<str>>,
-    /// Name for people.
+    /// The worker's human-readable name.
     pub name: String,
-    /// The stages it works on.
+    /// The names of the stages that the worker serves.
     pub stages: Vec<String>,
-    /// Prefix of the interface names that it serves.
+    /// The worker serves only interfaces whose names have this prefix.
     pub interface_prefix: String,
-    /// The assignments that it still holds.
+    /// The assignments that the worker still holds from an earlier stream.
     pub holds: Vec<HeldAssignment>,
-    /// Assignments that it wants to hold at once.
+    /// Maximum number of assignments that the worker wants to hold at once.
     pub credits: u32,
-    /// Assignments that it is given at once though other workers are idle.
+    /// Number of assignments that the worker wants in one batch, even if that leaves other workers idle.
     pub batch: u32,
-    /// True if it runs chains.
+    /// True if the worker can run chained stages.
     pub chains: bool,
-    /// Set when it loses a lease. Its stream clears it on the worker's next frame, with `Event::WorkerSpoke`.
+    /// Set by the dispatcher when one of the worker's leases expires. On the worker's next frame, the stream clears the
+    /// flag and sends `Event::WorkerSpoke`.
     pub silent: Arc<AtomicBool>,
-    /// Channel into its stream.
+    /// The channel to the worker's stream.
     pub push: UnboundedSender<WorkPush>,
 }
 
 /// A frame for a worker's stream.
 #[derive(Debug)]
 pub enum WorkPush {
-    /// Answers the hello, with the stages that no interface has.
+    /// The response to the worker's hello.
     Welcome {
-        /// Their names.
+        /// The stage names in the hello that no interface has.
         unknown_stages: Vec<String>,
     },
     /// New assignments.
@@ -95,34 +96,35 @@ pub enum WorkPush {
     Replaced,
 }
 
-/// One message for one stage. Its payload and headers are read when it is sent.
+/// A message handed to a worker for one stage. The stream reads the payload and headers just before sending.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// The message.
+    /// The message's interface and sequence.
     pub message: MessageRef,
     /// The interface's name.
     pub interface: Arc<str>,
-    /// The incarnation in which the message's origin was accepted, or its contents were last edited.
+    /// The incarnation in which the message's origin was accepted, or the contents were last edited.
     pub incarnation: Incarnation,
-    /// The stage.
+    /// The stage's name.
     pub stage: Arc<str>,
-    /// The stage's position: a payload written by this stage or a later one is not the one that this turn is about.
+    /// Number of stages that the message has completed. A stored payload that this stage or a later one wrote shows
+    /// that the assignment is stale.
     pub stages_passed: u8,
-    /// The current turn.
+    /// The message's current turn.
     pub turn: Turn,
     /// Failed attempts of this stage so far.
     pub attempts: u16,
-    /// Its id.
+    /// The message's id.
     pub message_id: MessageId,
-    /// Its payload and headers.
+    /// Identifies the message's payload and headers in the store.
     pub body: BodyId,
-    /// Bit set of its header rows.
+    /// Bit set of the stored rows that hold the message's headers: bit i stands for row i.
     pub header_rows: u64,
     /// Length of the lease, in milliseconds.
     pub lease_ms: u32,
-    /// The stage's generation: a worker that finds something unavailable names it.
+    /// The stage's generation. A worker's `unavailable` report counts only under the current generation.
     pub stage_generation: u32,
-    /// What only some messages have.
+    /// The message's rarely used fields, such as its key and defer state.
     pub details: Option<Box<Details>>,
     /// The stages that the worker may run after this one without waiting for a commit, if there are any.
     pub chain: Option<Arc<Vec<ChainedStage>>>,
@@ -133,26 +135,26 @@ const _: () = assert!(
     "every message takes one for each stage"
 );
 
-/// A stage that follows an assignment's own in its chain.
+/// A further stage that the worker may run as part of the same assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChainedStage {
-    /// Its name.
+    /// The stage's name.
     pub name: Box<str>,
-    /// Its generation.
+    /// The stage's generation. A worker's `unavailable` report counts only under the current generation.
     pub generation: u32,
 }
 
-/// Time at which a consumer was last seen: written by its stream, read by the releaser.
+/// The time at which a consumer was last seen, written by the consumer's stream and read by the releaser.
 #[derive(Debug)]
 pub struct LastSeen {
     opened: Instant,
-    /// Milliseconds after `opened`.
+    /// The time of the last contact, in milliseconds after `opened`.
     ms: AtomicU64,
     is_excused: AtomicBool,
 }
 
 impl LastSeen {
-    /// Last seen now.
+    /// Creates the record for a consumer that was seen just now.
     #[must_use]
     pub fn now() -> Arc<Self> {
         Arc::new(Self {
@@ -169,7 +171,7 @@ impl LastSeen {
             .store(u64::try_from(passed).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Notes that the consumer will not be seen again on this stream because its access has ended.
+    /// Records that the stream is ending because the consumer's access has ended, so that no loss is counted.
     pub fn excuse(&self) {
         self.is_excused.store(true, Ordering::Relaxed);
     }
@@ -180,17 +182,17 @@ impl LastSeen {
         self.is_excused.load(Ordering::Relaxed)
     }
 
-    /// The time at which it was last seen.
+    /// Returns the time at which the consumer was last seen.
     #[must_use]
     pub fn at(&self) -> Instant {
         self.opened + Duration::from_millis(self.ms.load(Ordering::Relaxed))
     }
 }
 
-/// A consumer's request for an (interface, destination).
+/// A consumer's request to subscribe to an (interface, destination).
 #[derive(Debug)]
 pub struct SubscribeEvent {
-    /// The subscription and its stream.
+    /// Identifies the subscription by stream and number.
     pub key: SubscriptionKey,
     /// The interface's name.
     pub interface: String,
@@ -198,47 +200,49 @@ pub struct SubscribeEvent {
     pub destination: String,
     /// The consumer's identity.
     pub consumer: ConsumerId,
-    /// Name for people.
+    /// The consumer's human-readable name.
     pub name: String,
-    /// Deliveries it wants to have unacknowledged at once; 0: as many as the destination allows.
+    /// Maximum number of unacknowledged deliveries; 0 means as many as the destination allows.
     pub credits: u32,
-    /// Payload bytes of unacknowledged deliveries at which no more is sent; 0: no limit.
+    /// Sending pauses once the unacknowledged payloads total this many bytes; 0 means no limit.
     pub credit_bytes: u32,
-    /// It gets updates and sends reports: see `relays.rs`.
+    /// True if the consumer is a relay, which gets status updates and sends reports (see `relays.rs`).
     pub is_relay: bool,
-    /// The last position that its receiver has stored.
+    /// The last position that the consumer's receiver has stored, if any.
     pub position: Option<(InterfaceId, Incarnation, Sequence)>,
-    /// Updated by its stream.
+    /// When the consumer was last seen. The stream keeps this up to date.
     pub last_seen: Arc<LastSeen>,
-    /// Channel into its stream.
+    /// The channel to the consumer's stream.
     pub push: UnboundedSender<DeliverPush>,
     /// The consumer's name for its receiver; may be empty.
     pub receiver: String,
-    /// For a subscription that follows an offer: the time without a delivery after which it ends.
+    /// The idle timeout: the subscription ends after this long without a delivery. Set only by a prefix's owner that
+    /// subscribes in response to an offer.
     pub idle_after: Option<Duration>,
-    /// Its receiver stores positions: see `position_checks.rs`.
+    /// True if the receiver stores positions that the leader can query (see `position_checks.rs`).
     pub stores_positions: bool,
 }
 
-/// A consumer's answer to a query for a position.
+/// A consumer's answer when the leader asks for the receiver's stored position.
 #[derive(Clone, Copy, Debug)]
 pub enum StoredPosition {
     /// The receiver has this position.
     At(InterfaceId, Incarnation, Sequence),
-    /// The receiver has none.
+    /// The receiver has stored no position.
     Absent,
-    /// The store could not be read.
+    /// The receiver's position store could not be read.
     Unknown,
 }
 
-/// A consumer's request for a prefix and a destination.
+/// A consumer's request to subscribe to one destination of all interfaces under a prefix.
 #[derive(Debug)]
 pub struct ClaimEvent {
-    /// Who asks, with the prefix in place of an interface's name.
+    /// The subscription's details. The `interface` field holds the prefix.
     pub subscribe: SubscribeEvent,
-    /// The parts of the prefix that its roles allow.
+    /// The parts of the requested prefix that the consumer's roles allow.
     pub keys: Vec<PrefixKey>,
-    /// True if it is to be told what the destinations know about their receiver.
+    /// True if the consumer wants to be told how its receiver replies, as far as the destinations under the prefix have
+    /// learned that.
     pub wants_habits: bool,
 }
 
@@ -252,17 +256,17 @@ pub enum DeliverPush {
         /// The holder's name.
         holder: String,
     },
-    /// The consumer holds the grant, under this epoch from now on.
+    /// The consumer now holds the grant, under a new epoch.
     Granted {
         /// The subscription's number.
         number: u32,
-        /// The epoch.
+        /// The grant's epoch.
         epoch: Epoch,
-        /// The checkpoint: deliveries begin after it.
+        /// The destination's checkpoint. Deliveries begin with the next sequence.
         checkpoint: Sequence,
-        /// The interface.
+        /// The interface's id.
         interface: InterfaceId,
-        /// The destination.
+        /// The destination's number within the interface.
         destination: DestinationNumber,
         /// The interface's incarnation.
         incarnation: Incarnation,
@@ -277,54 +281,56 @@ pub enum DeliverPush {
     Owned {
         /// The subscription's number.
         number: u32,
-        /// What its destinations know about their receiver, if the consumer has asked.
+        /// How the receiver replies, as learned by the destinations under the prefix; `None` unless the consumer asked
+        /// for this.
         habits: Option<ReceiverHabits>,
     },
     /// A destination under an owned prefix needs a consumer.
     Offer {
         /// The number of the subscription to the prefix.
         number: u32,
-        /// The interface.
+        /// The interface's id.
         interface: InterfaceId,
-        /// Its name.
+        /// The interface's name.
         name: Arc<str>,
     },
-    /// Something has changed that a relay has to know.
+    /// A change in the destination's state that a relay must know about.
     Update(ordo_wire::v1::RelayUpdate),
     /// The subscription is over.
     Ended {
         /// The subscription's number.
         number: u32,
-        /// The reason.
+        /// Why the subscription ended.
         reason: Reason,
-        /// Explanation for people.
+        /// A human-readable explanation.
         text: String,
     },
-    /// Released sequences, in order.
+    /// Deliveries of released messages and skip markers, in sequence order.
     Deliveries {
         /// The subscription's number.
         number: u32,
         /// The grant's epoch.
         epoch: Epoch,
-        /// The sequences.
+        /// The deliveries, in sequence order.
         deliveries: Vec<Delivery>,
     },
 }
 
-/// One released sequence.
+/// A released message or skip marker to be sent to a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// Its sequence.
+    /// The message's sequence.
     pub sequence: Sequence,
     /// Failed attempts at this delivery so far.
     pub attempts: u32,
-    /// Times that it may have reached the receiver before.
+    /// Number of earlier deliveries of this message that may have reached the receiver.
     pub repeats: u32,
-    /// The last message that is acknowledged once the deliveries before this one are.
+    /// The destination's previous message, whether already acknowledged or still in flight; 0 if none is known. A
+    /// receiver whose stored position is lower has lost messages.
     pub last_acknowledged: Sequence,
-    /// What the receiver had lost, while the copies are on their way.
+    /// The range of messages that the receiver had lost, while their copies are being delivered.
     pub resent: Option<Box<ordo_core::Gap>>,
-    /// Its id.
+    /// The message's id.
     pub message_id: MessageId,
     /// The message or its skip marker.
     pub content: Content,
@@ -333,28 +339,28 @@ pub struct Delivery {
 /// Content of a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// The message; its payload and headers are read when it is sent.
+    /// A message. The stream reads the payload and headers just before sending.
     Message {
-        /// Both together.
+        /// Identifies the message's payload and headers in the store.
         body: BodyId,
-        /// Bit set of its header rows.
+        /// Bit set of the stored rows that hold the message's headers: bit i stands for row i.
         header_rows: u64,
-        /// Time at which it was accepted.
+        /// When the message was accepted.
         accepted_at: WallTime,
-        /// The sequence whose dead letter it redrives; 0 for none.
+        /// The sequence of the dead letter that this message redrives; 0 for none.
         redrive_of: Sequence,
-        /// The sequence that it corrects; 0 for none.
+        /// The sequence that this message corrects; 0 for none.
         corrects: Sequence,
-        /// The delivered message that it sends once more; 0 for none.
+        /// The sequence of the delivered message that this one resends; 0 for none.
         resend_of: Sequence,
-        /// What it shares with other messages.
+        /// The message's key, such as a patient id.
         key: Option<MessageKey>,
     },
     /// A skip marker.
     Skip {
         /// Reason for the skip.
         reason: SkipReason,
-        /// True if it is kept as a dead letter.
+        /// True if the skipped message is kept as a dead letter.
         dead_letter: bool,
     },
 }

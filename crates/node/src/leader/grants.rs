@@ -10,8 +10,8 @@ use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::v1::Reason;
 
 impl Releaser {
-    /// Reconciles a delivery queue with the replicated state. As needed, it starts or stops sending, proposes a grant
-    /// or the end of one, closes the queue, and offers the destination.
+    /// Reconciles a delivery queue with the replicated state. As needed, this starts or stops sending, proposes a grant
+    /// or the end of one, closes the queue, and offers the destination to the prefix's owner.
     pub(super) fn settle(&mut self, state: &State, key: DestinationKey, now: Now) {
         self.settle_queue(state, key, now);
         self.follow_vacancy(key, find(state, key), now);
@@ -70,7 +70,7 @@ impl Releaser {
         }
     }
 
-    /// Closes a queue whose interface or destination is gone, or that nobody is interested in.
+    /// Closes a queue whose interface or destination no longer exists, or that has neither a holder nor subscribers.
     fn close(&mut self, state: &State, key: DestinationKey) {
         let Some(queue) = self.queues.remove(&key) else {
             return;
@@ -86,7 +86,7 @@ impl Releaser {
         self.deadlines.clear(key);
     }
 
-    /// Proposes to end the grant if its holder has given it back or has been silent for `SILENCE_MAX`. Otherwise it
+    /// Proposes to end the grant if the holder has unsubscribed or has sent no heartbeat for `SILENCE_MAX`. Otherwise
     /// schedules the next check.
     ///
     /// For example, the checkpoint is 4, and 5 to 7 are in flight when the holder falls silent. After `SILENCE_MAX`,
@@ -153,8 +153,9 @@ impl Releaser {
 }
 
 impl DeliveryQueue {
-    /// Grants to the `entitled` consumer: a holder that has come back, or else the owner of the prefix. Without one, it
-    /// grants to the first consumer that waits.
+    /// Returns a proposal to grant the destination, if one is needed. The grant goes to the `entitled` consumer, which
+    /// is a holder that has reconnected or else the owner of the prefix. If nobody is entitled, the first waiting
+    /// consumer gets the grant.
     fn grant_next(
         &mut self,
         level: FeatureLevel,

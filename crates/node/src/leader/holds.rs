@@ -1,7 +1,8 @@
-//! Proposes the end of holds that have a time limit, and of orders that stay open for too long.
+//! Proposes the end of failure holds that have a time limit, and the expiry of multipart orders that stay open for too
+//! long.
 //!
-//! The state says what is held and until when, so a new leader derives the same times. This module only keeps those
-//! times in order, so that however many interfaces are held, a tick looks only at those that are due.
+//! The state records each hold and its deadline, so a new leader derives the same times. This module only keeps those
+//! times sorted, so that a tick visits only the holds that are due, however many interfaces are held.
 
 use super::deadlines::Deadlines;
 use crate::proposer::{Period, Proposed, Tag};
@@ -11,35 +12,38 @@ use ordo_core::{
 };
 use std::collections::BTreeSet;
 
-/// Holds whose ends are proposed at once: reports and answers wait behind them.
+/// Maximum number of holds whose expiry proposals are in flight, since reports and answers queue behind those
+/// proposals.
 const PLACES_AT_ONCE: usize = 64;
-/// Messages given up in one proposal.
+/// Maximum number of held messages that one proposal gives up on.
 const AT_ONCE: usize = 512;
-/// Messages looked at for one proposal.
+/// Maximum number of slots that are scanned for one proposal.
 const LOOKED_AT: u64 = 4_096;
-/// Pause before the next look at a hold that could not be ended, in milliseconds.
+/// Backoff before rechecking a hold that could not be ended, in milliseconds.
 const AGAIN_MS: u64 = 1_000;
 
+/// Identifies a hold with a time limit, or an open multipart order, by its interface and its kind.
 type Place = (InterfaceId, Period);
 
-/// The holds that end by themselves.
+/// The timers of all failure holds that have a time limit, and of open multipart orders.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
     ends: Deadlines<ClusterTime, Place>,
-    /// Those whose end is on its way into the log.
+    /// The holds whose expiry proposal is in flight.
     proposed: BTreeSet<Place>,
 }
 
 impl Holds {
-    /// Follows what the state says about a place.
+    /// Sets or clears a hold's timer according to the state.
     pub(super) fn follow(&mut self, state: &State, place: Place) {
-        // The reply brings the next look.
+        // While a proposal is in flight, `handle_result` will set the timer.
         if !self.proposed.contains(&place) {
             self.look_from(state, place, ClusterTime(0));
         }
     }
 
-    /// Sets the time of the next look at a place, which is not before `earliest`.
+    /// Schedules a check for when the hold expires, but not before `earliest`. Clears the timer if the hold has no
+    /// deadline.
     fn look_from(&mut self, state: &State, place: Place, earliest: ClusterTime) {
         match end_of(state, place) {
             Some(end) => self.ends.set(place, end.max(earliest)),
@@ -47,7 +51,7 @@ impl Holds {
         }
     }
 
-    /// The proposals for the holds whose time has passed.
+    /// Returns the proposals that end the expired holds.
     pub(super) fn tick(&mut self, state: &State, now: ClusterTime) -> Vec<(Vec<Command>, Tag)> {
         let mut proposals = Vec::new();
         while self.proposed.len() < PLACES_AT_ONCE
@@ -64,7 +68,8 @@ impl Holds {
         proposals
     }
 
-    /// Handles the result of a proposal.
+    /// Handles the result of a proposal to end a hold, and schedules the next check. Backs off if the proposal resolved
+    /// nothing.
     pub(super) fn replied(
         &mut self,
         state: &State,
@@ -79,16 +84,16 @@ impl Holds {
         self.look_from(state, place, earliest);
     }
 
-    /// The next time at which a hold ends.
+    /// Returns the time at which the next hold expires.
     pub(super) fn next(&self) -> Option<ClusterTime> {
-        // While many are on their way, their results bring the next look.
+        // At the limit of proposals in flight, the next result wakes the loops, so no timer is needed.
         let is_full = self.proposed.len() >= PLACES_AT_ONCE;
         if is_full { None } else { self.ends.next() }
     }
 }
 
-/// The time at which a hold ends by itself. `None` if nothing is held there, if only an operator ends it, or while the
-/// interface's clock stands still.
+/// Returns the time at which a hold expires. Returns `None` if there is no such hold, if only an operator can end it,
+/// or while the interface's clock is stopped.
 fn end_of(state: &State, (id, period): Place) -> Option<ClusterTime> {
     let interface = state.interface(id)?;
     let stands_still = match period {
@@ -122,8 +127,8 @@ fn end_of(state: &State, (id, period): Place) -> Option<ClusterTime> {
     Some(now.after_ms(left_ms))
 }
 
-/// The commands that end a hold. There are none if its time has not passed, or the dead letters have no capacity for
-/// what would be given up.
+/// Returns the commands that end a hold. The list is empty if the hold has not expired, or if there is no room for the
+/// dead letters that would result.
 fn time_up(state: &State, (id, period): Place, now: ClusterTime) -> Vec<Command> {
     let Some(interface) = state.interface(id) else {
         return Vec::new();
@@ -158,9 +163,9 @@ fn time_up(state: &State, (id, period): Place, now: ClusterTime) -> Vec<Command>
     over.into_iter().map(resolve).collect()
 }
 
-/// The first unreleased message, and those behind it that would be held next although their time has passed as well: as
-/// the commands are applied one after the other, each is about the first one. Without this, a thousand messages that
-/// failed during a hold would need a thousand proposals, one after the other.
+/// Returns the (sequence, turn) of each message at the front of the window whose hold has expired. Their commands are
+/// applied in order, so each message is the head when its command runs. Without this batching, a thousand messages that
+/// failed during a hold would need a thousand consecutive proposals.
 fn overdue(interface: &Interface, now: ClusterTime) -> Vec<(Sequence, Turn)> {
     let time_ms = interface.time_ms(now);
     let first = interface.watermark.next().0;

@@ -1,6 +1,8 @@
-//! Messages that have lost a worker before are isolated: they go to workers that hold nothing, which get nothing else
-//! until they report. Such messages may be slow, and the others have to go on, so half of the workers stay with those,
-//! and each worker takes turns. Where every worker holds something, one of them gets no more until it has finished.
+//! Assigns *isolated* messages: those that have lost a worker before, and may crash the next one.
+//!
+//! An isolated message goes to an idle worker, which gets nothing else until it reports. Isolated messages may be slow,
+//! so they take at most half of the workers while other messages are ready, and each worker alternates between the two
+//! kinds. If no worker is idle, one is *reserved*: that worker gets no new work until idle.
 
 use super::dispatcher::{Dispatcher, staged};
 use super::frames::WorkerId;
@@ -12,22 +14,23 @@ use ordo_core::{ClusterTime, Sequence, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Interfaces tried without finding a worker, in one round and for one prefix of a stage, before the round ends.
+/// Maximum number of interfaces for which one search may fail to find a worker. The search then resumes in the next
+/// round.
 const IN_VAIN: usize = 64;
 
-/// Workload of the workers of one stage and prefix.
+/// The workers of one pool, as candidates for isolated messages.
 struct Candidates {
-    /// Workers that may be given something, now or later.
+    /// Number of available workers that have credits, whether or not they are busy.
     count: usize,
-    /// Workers among them that have an isolated message.
+    /// Number of workers in `count` that already hold an isolated message.
     isolated: usize,
-    /// True while one of them is reserved.
+    /// True if one of the pool's workers is reserved for an isolated message.
     reserved: bool,
-    /// The workers without an isolated message.
+    /// The workers that hold no isolated message, best candidate first.
     free: Vec<Candidate>,
 }
 
-/// A worker without an isolated message.
+/// A worker that holds no isolated message, and could be given one.
 #[derive(Clone, Copy)]
 struct Candidate {
     session: SessionId,
@@ -38,8 +41,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Sort key, best first: workers that will be done soon, did not lose the message before, hold least, and were not
-    /// given an isolated message last.
+    /// Returns the sort key, lowest first. In order of priority, the key prefers a worker that is not slow, did not
+    /// lose this message, holds the fewest assignments, and whose last assignment was not isolated.
     fn key(&self, lost_by: Option<WorkerId>) -> impl Ord + use<> {
         let lost_it = lost_by == Some(self.worker);
         (self.slow, lost_it, self.held, self.was_isolated)
@@ -66,8 +69,8 @@ impl Candidates {
         });
     }
 
-    /// The worker to take the message. The one that lost it is among the first two candidates where it is best after
-    /// all.
+    /// Returns the best worker for a message that the worker `lost_by` has lost. `free` is sorted by all other
+    /// criteria, and at most one worker is `lost_by`, so the best is among the first two.
     fn best(&self, lost_by: Option<WorkerId>) -> Option<Candidate> {
         let first = self.free.iter().take(2);
         first
@@ -76,11 +79,11 @@ impl Candidates {
     }
 }
 
-/// Workloads computed so far in a round, by stage and prefix.
+/// The candidates computed so far in one pass, by (queue index, interface prefix).
 type Seen = BTreeMap<(usize, Arc<str>), Candidates>;
 
 impl Dispatcher {
-    /// Ends reservations that have expired or no longer have a cause. Returns true if any ended.
+    /// Ends the worker reservations that have expired or are no longer needed. Returns true if any ended.
     pub(super) fn end_reservations(&mut self, now: Now) -> bool {
         let before = self.reserved.len();
         for (session, until) in std::mem::take(&mut self.reserved) {
@@ -106,9 +109,9 @@ impl Dispatcher {
         self.reserved.len() < before
     }
 
-    /// Tries to place the isolated messages that may have found a worker since the last time. With `others_first`,
-    /// other messages still get their share of the workers; afterwards the rest goes to workers that have nothing else
-    /// to do.
+    /// Runs the pending searches for isolated messages, and assigns those that find a worker. A round calls this twice.
+    /// The first pass sets `others_first`, and leaves ordinary messages their share of the workers. The second pass
+    /// uses any worker that is still idle.
     pub(super) fn assign_isolated(&mut self, state: &State, now: Now, others_first: bool) {
         let mut seen = Seen::new();
         let touched = std::mem::take(&mut self.touched);
@@ -116,21 +119,24 @@ impl Dispatcher {
             let at = (queue, &*prefix);
             let rest =
                 self.assign_isolated_of(state, at, from.clone(), &mut seen, now, others_first);
-            // In the second pass only what was too much for one round is left to look at.
+            // After the first pass, the second repeats the whole search. After the second, only a search that hit its
+            // limit remains.
             if let Some(from) = if others_first { Some(from) } else { rest } {
                 self.touched.insert((queue, prefix), from);
             }
         }
     }
 
-    /// Notes that an isolated message may find a worker, for interfaces whose names begin with `prefix`.
+    /// Schedules a search for assignable isolated messages in this queue, over the interfaces whose names begin with
+    /// `prefix`.
     pub(super) fn touch(&mut self, queue: usize, prefix: &Arc<str>) {
         let from_the_first = (Cursor::Start, Sequence::ZERO);
         self.touched
             .insert((queue, Arc::clone(prefix)), from_the_first);
     }
 
-    /// Returns where the next round goes on; `None` when nothing is left to look at.
+    /// Assigns the isolated messages of one queue and prefix, starting at `after`. Returns the position at which the
+    /// next round resumes, or `None` if the search is complete.
     fn assign_isolated_of(
         &mut self,
         state: &State,
@@ -153,7 +159,7 @@ impl Dispatcher {
             after = if self.assign_one(state, queue, &isolated, seen, now, others_first) {
                 (Cursor::At(name), isolated.message.sequence)
             } else {
-                // The interface's other messages would find the same workers.
+                // Skip the interface's other messages, which would have the same workers to choose from.
                 in_vain += 1;
                 (Cursor::After(name), Sequence::ZERO)
             };
@@ -161,7 +167,8 @@ impl Dispatcher {
         Some(after)
     }
 
-    /// Returns true if the message was assigned.
+    /// Assigns an isolated message to an idle worker, or else may reserve a busy worker. Returns true if the message
+    /// was assigned.
     fn assign_one(
         &mut self,
         state: &State,
@@ -193,7 +200,7 @@ impl Dispatcher {
         let Some(best) = best else {
             return false;
         };
-        // Leaves enough workers to the other messages.
+        // Leave at least half of the workers to ordinary messages, unless there is only one worker.
         let fits = busy < (count / 2).max(1);
         if best.held == 0 && (!others_first || (fits && !best.was_isolated)) {
             self.queues[queue].remove_isolated(isolated.message);
@@ -233,7 +240,8 @@ impl Dispatcher {
         }
     }
 
-    /// Notes that a worker may be given isolated messages now, or be reserved for one, or that others may in its place.
+    /// Schedules a search for isolated messages in each of a worker's stages, because the worker's availability has
+    /// changed. This worker, or another in its place, may now take such a message or be reserved for one.
     pub(super) fn became_candidate(&mut self, session: SessionId) {
         let Some(worker) = self.workers.get(&session) else {
             return;

@@ -1,8 +1,8 @@
 //! A read-only view of the state and of the leader's work in flight, at one applied index.
 //!
 //! Assignments and deliveries are not in the replicated state, but a query needs both to say why a message waits. The
-//! view borrows them on the machine thread, so they agree and nothing is copied. That thread does nothing else
-//! meanwhile, so a query has to be short.
+//! view borrows them on the machine thread, so they are consistent with the state and nothing is copied. A query blocks
+//! that thread, and must therefore be short.
 
 use super::dispatcher::Dispatcher;
 use super::frames::HeldAssignment;
@@ -20,7 +20,7 @@ use std::ops::RangeInclusive;
 
 /// A read-only view of the state and of the leader's work in flight, at one applied index.
 pub struct LeaderView<'a> {
-    /// The state.
+    /// The replicated state.
     pub state: &'a State,
     /// The last applied log index.
     pub applied_index: u64,
@@ -29,28 +29,28 @@ pub struct LeaderView<'a> {
     pub(crate) times: WallTimes,
     pub(crate) now: Now,
     pub(crate) store: &'a dyn DeadLetterStore,
-    /// The leader's loops; `None` where this node does not lead.
+    /// The leader loops; `None` if this node is not the leader.
     pub(crate) loops: Option<(&'a Dispatcher, &'a Releaser)>,
-    /// Knows the refusals of senders; `None` in tests without a node.
+    /// Admission control, which records why producers were refused; `None` in tests without a node.
     pub(crate) admission: Option<&'a Admission>,
 }
 
-/// A worker that holds a message.
+/// The worker that holds a message, and the progress of that assignment.
 #[derive(Clone, Debug, Default)]
 pub struct Assignee {
-    /// Its name.
+    /// The worker's name.
     pub worker: String,
-    /// Time for which it has had the message, in milliseconds.
+    /// Milliseconds since the message was assigned to the worker.
     pub worked_on_ms: u64,
-    /// Number of times that it has extended its lease.
+    /// Number of times that the worker has extended the lease.
     pub lease_extensions: u32,
-    /// The stage of a chain that it has last named as running.
+    /// For a chain, the stage that the worker last reported as running.
     pub running: Option<ordo_core::StageNumber>,
 }
 
 #[cfg(test)]
 impl<'a> LeaderView<'a> {
-    /// The view of a node that does not lead.
+    /// Creates the view of a node that is not the leader.
     pub(crate) fn of_follower(state: &'a State, cluster: ClusterTime) -> Self {
         Self {
             state,
@@ -78,7 +78,8 @@ impl LeaderView<'_> {
             .collect()
     }
 
-    /// A number that grows with each action of an operator, and with each check of a repair by this leader.
+    /// Returns a counter that grows with each operator action, and with each repair check that ends under this leader.
+    /// A change invalidates the cached survey.
     pub(crate) fn decision_count(&self) -> u64 {
         let checks = self.loops.map_or(0, |(_, releaser)| {
             releaser.continuations.repair_checks_ended
@@ -86,14 +87,15 @@ impl LeaderView<'_> {
         self.state.audit().last + checks
     }
 
-    /// The cluster's time.
+    /// Returns the current cluster time.
     #[must_use]
     pub const fn cluster_time(&self) -> ClusterTime {
         self.now.cluster
     }
 
-    /// The milliseconds until a destination's pause ends, or 0 if it is not suspended or is held. A destination that waits
-    /// in its receiver's line stays suspended after its own pause, at least until that line's next probe.
+    /// Returns the milliseconds until a destination's suspension ends, or 0 if the destination is held or not
+    /// suspended. A destination in its receiver's wait queue stays suspended beyond its own pause, at least until the
+    /// queue's next probe.
     pub(crate) fn suspended_ms(&self, key: DestinationKey, destination: &Destination) -> u64 {
         let left_ms = |until: ClusterTime| until.0.saturating_sub(self.now.cluster.0);
         if destination.is_held() {
@@ -107,7 +109,8 @@ impl LeaderView<'_> {
             )
     }
 
-    /// What decides whether a destination's replies are overdue.
+    /// Returns the current time and the receiver's pace, which together decide whether a destination's replies are
+    /// overdue.
     pub(crate) fn reply_clock(
         &self,
         destination: &ordo_core::Destination,
@@ -117,23 +120,25 @@ impl LeaderView<'_> {
             .reply_clock(destination, self.cluster_time())
     }
 
-    /// A recorded time by this node's wall clock, which may have stepped since, in milliseconds since 1970.
+    /// Translates a recorded time to this node's current wall clock, correcting for clock steps since. The result is in
+    /// milliseconds since 1970.
     pub(crate) fn time_ms(&self, at: WallTime) -> u64 {
         self.times.translate(at)
     }
 
-    /// The age of a recorded time.
+    /// Returns the milliseconds that have passed since a recorded time.
     pub(crate) fn age_ms(&self, at: WallTime) -> u64 {
         self.wall_time.0.saturating_sub(self.time_ms(at))
     }
 
-    /// The whole of a dead letter. It may be read from the disk while the machine thread waits, so this is for a few.
+    /// Returns a complete dead letter. This may read from disk and block the machine thread, so read only a few dead
+    /// letters this way.
     #[must_use]
     pub fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter> {
         self.state.dead_letter(self.store, interface, key)
     }
 
-    /// The worker that holds a message now.
+    /// Returns the worker to which a message is currently assigned.
     #[must_use]
     pub fn holder_of(&self, message: MessageRef) -> Option<Assignee> {
         let (dispatcher, _) = self.loops?;
@@ -148,7 +153,8 @@ impl LeaderView<'_> {
         })
     }
 
-    /// See [`Dispatcher::is_held_by_another`].
+    /// Returns true if a worker of another identity holds the claimed assignment. See
+    /// [`Dispatcher::is_held_by_another`].
     pub(crate) fn is_held_by_another(
         &self,
         claim: &HeldAssignment,
@@ -159,14 +165,15 @@ impl LeaderView<'_> {
         })
     }
 
-    /// Number of workers that are connected for a stage and serve an interface, without those that lost a lease and
-    /// have sent nothing since.
+    /// Returns the number of connected workers that serve this stage of the interface. Workers that are draining, or
+    /// have sent nothing since a lease expired, do not count.
     #[must_use]
     pub fn workers_for(&self, stage: &str, interface: &str) -> usize {
         self.available_workers(stage, interface).count()
     }
 
-    /// The interface of each message that a worker holds. Counting them takes longer, and is for another thread.
+    /// Returns the interface id of every assigned message, with duplicates. Counting them by interface takes longer,
+    /// and is left to another thread.
     #[must_use]
     pub fn in_work(&self) -> Vec<InterfaceId> {
         let held = self.loops.map(|(dispatcher, _)| dispatcher.held.keys());
@@ -174,21 +181,21 @@ impl LeaderView<'_> {
         held.map(|message| message.interface).collect()
     }
 
-    /// Returns true on the node that leads.
+    /// Returns true if this node is the leader.
     #[must_use]
     pub const fn leads(&self) -> bool {
         self.loops.is_some()
     }
 
-    /// Returns true if a released message that was just cancelled for a destination may have been sent there before.
-    /// Only the leader can say that it was not; what earlier leaders may have sent it takes for sent.
+    /// Returns true if a released message that was just canceled for a destination may already have been sent there.
+    /// Only the leader can rule that out. Earlier leaders are assumed to have sent everything they could have.
     #[must_use]
     pub fn may_have_been_sent(&self, key: DestinationKey, sequence: Sequence) -> bool {
         self.loops
             .is_none_or(|(_, releaser)| releaser.may_have_been_sent(key, sequence))
     }
 
-    /// Returns true if a sequence is a destination's head, and a relay has it and has not answered.
+    /// Returns true if `sequence` is the destination's head, and may be in flight to a relay that has not answered yet.
     pub(crate) fn is_with_relay(&self, key: DestinationKey, sequence: Sequence) -> bool {
         let unanswered = self
             .loops
@@ -202,14 +209,16 @@ impl LeaderView<'_> {
         head.is_some_and(|head| head.0 == sequence && unanswered == Some(head))
     }
 
-    /// The last sequence that may have been sent to a destination, also by an earlier leader.
+    /// Returns the last sequence that this leader or an earlier one may have sent to a destination. On other nodes,
+    /// returns the maximum sequence.
     pub(crate) fn sent_through(&self, key: DestinationKey) -> Sequence {
         self.loops.map_or(Sequence(u64::MAX), |(_, releaser)| {
             releaser.sent_through(key)
         })
     }
 
-    /// Whether a destination's holder has confirmed its operator hold. An idle one under a prefix needs no word.
+    /// Returns whether a destination's consumer has confirmed stopping for an operator hold. An idle destination under
+    /// an owned prefix counts as stopped without a confirmation.
     pub(crate) fn hold_confirmation(
         &self,
         key: DestinationKey,
@@ -240,14 +249,15 @@ impl LeaderView<'_> {
         (!receiver.is_empty()).then_some(receiver)
     }
 
-    /// Why a relay's delivery takes too long, if it says so.
+    /// Returns the explanation that a relay has reported, if any, for a delivery that is taking too long.
     pub(crate) fn delay_of(&self, key: DestinationKey) -> Option<&str> {
         let (_, releaser) = self.loops?;
         let delay = &releaser.queue_of(key)?.report()?.delay;
         (!delay.is_empty()).then_some(delay)
     }
 
-    /// The messages that await such a reply, and some that did.
+    /// Returns the messages that await a reply with this id hash and addressing, and whose sender hash is in `senders`.
+    /// The result may include messages that no longer await a reply.
     pub(crate) fn awaiting(
         &self,
         id_hash: u64,

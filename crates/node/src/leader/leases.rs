@@ -1,26 +1,27 @@
-//! Lists the messages that one worker holds by the time at which their leases are next checked.
+//! Groups the messages that one worker holds by the time at which their leases are next checked.
 //!
-//! Thousands of messages come and go between two checks, and many share a time. Only the times are kept in order, so no
-//! assignment or report searches among the messages. A message that leaves is only counted, and stays listed until all
-//! of its time are gone: a reader of the lists has to check which are still held.
+//! Thousands of messages come and go between two checks, and many share a time. Only the times are kept sorted, so no
+//! assignment or report searches among the messages. Removing a message only decrements its bucket's count, and the
+//! entry stays until the whole bucket is dropped. Callers must therefore check which of the listed messages are still
+//! held.
 
 use crate::ids::MessageRef;
 use ordo_core::ClusterTime;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// The messages that a worker holds, by the time of the next look at their leases.
+/// The messages that a worker holds, grouped by the time of their next lease check.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     by_time: BTreeMap<ClusterTime, Listed>,
     held: usize,
 }
 
-/// Messages whose leases are looked at together.
+/// The messages whose leases are checked at the same time.
 #[derive(Debug, Default)]
 struct Listed {
     messages: Vec<MessageRef>,
-    /// Number of them that are still held.
+    /// Number of entries in `messages` that the worker still holds.
     held: usize,
 }
 
@@ -34,7 +35,7 @@ impl Leases {
         self.held == 0
     }
 
-    /// Adds a message whose lease is looked at at this time.
+    /// Adds a message whose lease is to be checked at time `at`.
     pub(crate) fn add(&mut self, at: ClusterTime, message: MessageRef) {
         let listed = self.by_time.entry(at).or_default();
         listed.messages.push(message);
@@ -42,7 +43,8 @@ impl Leases {
         self.held += 1;
     }
 
-    /// Removes one of the messages that were added for this time.
+    /// Uncounts one of the messages that were added for time `at`. The entry stays until the bucket's count reaches
+    /// zero.
     pub(crate) fn remove(&mut self, at: ClusterTime) {
         let Entry::Occupied(mut listed) = self.by_time.entry(at) else {
             return;
@@ -54,7 +56,8 @@ impl Leases {
         }
     }
 
-    /// Removes all messages of the earliest time, if it has passed.
+    /// Removes and returns the earliest bucket, with its time, if that time has passed. The bucket may include messages
+    /// that are no longer held.
     pub(crate) fn pop_due(&mut self, now: ClusterTime) -> Option<(ClusterTime, Vec<MessageRef>)> {
         let first = self.by_time.first_entry()?;
         if *first.key() > now {
@@ -65,13 +68,13 @@ impl Leases {
         Some((at, listed.messages))
     }
 
-    /// The time of the next look.
+    /// Returns the time of the next lease check.
     pub(crate) fn next(&self) -> Option<ClusterTime> {
         let (at, _) = self.by_time.first_key_value()?;
         (*at != ClusterTime::NEVER).then_some(*at)
     }
 
-    /// All messages that are listed, some of them twice.
+    /// Returns all listed messages, including duplicates and messages that are no longer held.
     pub(crate) fn listed(&self) -> impl Iterator<Item = MessageRef> {
         let lists = self.by_time.values();
         lists.flat_map(|listed| listed.messages.iter().copied())

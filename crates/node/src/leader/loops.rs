@@ -1,8 +1,8 @@
 //! Runs the dispatcher, the releaser and their timers as the state machine's observer.
 //!
-//! On the machine thread they read the state directly: nothing is copied or locked, and their view is never stale.
-//! Effects and events only note what changed. A round then assigns, sends and proposes, when the thread is idle or
-//! after a few apply batches, so that under load one frame carries many messages.
+//! These loops run on the machine thread and read the state directly: nothing is copied or locked, and their view is
+//! never stale. Effects and events only record what changed. A *round* then assigns, sends and proposes. Rounds run
+//! when the thread is idle or after a few apply batches, so that under load one frame carries many messages.
 
 use super::dispatcher::{Dispatcher, Lost};
 use super::events::Event;
@@ -29,12 +29,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Apply batches after which frames are sent even while the machine has more to apply.
+/// Number of apply batches after which a round runs even though more entries wait to be applied.
 const BATCHES_HELD_BACK: u32 = 4;
-/// Losses in one proposal.
+/// Maximum number of losses in one proposal.
 const LOSSES_AT_ONCE: usize = 512;
 
-/// Dispatcher, releaser and timers. Idle on every node but the leader.
+/// The leader loops: the dispatcher, the releaser and their timers. They are inactive on every node but the leader.
 pub struct Loops {
     proposer: Proposer,
     gate: Arc<Gate>,
@@ -42,26 +42,28 @@ pub struct Loops {
     metrics: Arc<Metrics>,
     wake: watch::Sender<Option<Instant>>,
     leading: Option<Leading>,
-    /// Interfaces whose counters changed; kept to reuse its allocation.
+    /// Scratch list of the interfaces that the current apply batch changed. The list is a field only to reuse the
+    /// allocation.
     touched: Vec<InterfaceId>,
     quarantined: QuarantineLog,
     waits: OutcomeWaits,
 }
 
+/// The part of the loops that exists only while this node is the leader.
 struct Leading {
     dispatcher: Dispatcher,
     releaser: Releaser,
-    /// Apply batches since frames were last sent.
+    /// Number of apply batches since the last round.
     batches: u32,
-    /// The state's timings, as far as they are in the metrics or were applied before this node led.
+    /// The state's timing counters when they were last added to the metrics, or when this node became the leader.
     timings: Timings,
 }
 
-/// Wakes the loops when a deadline has passed. Runs as a task beside them.
+/// A task that sends `Event::Tick` to the leader loops when their next deadline has passed.
 pub struct Timers(watch::Receiver<Option<Instant>>);
 
 impl Loops {
-    /// Loops that propose through `proposer`, with the timers that wake them.
+    /// Creates the loops, which propose through `proposer`, and the timer task that wakes them.
     #[must_use]
     pub(crate) fn new(
         proposer: Proposer,
@@ -122,7 +124,7 @@ impl Loops {
                 }
             }
         }
-        // As numbers they are compared faster, with the same result.
+        // Sorting the ids as integers is faster, and gives the same order.
         self.touched.sort_unstable_by_key(|id| id.0.as_u128());
         self.touched.dedup();
         for touched in self.touched.chunks(READ_AHEAD) {
@@ -132,7 +134,8 @@ impl Loops {
         self.touched.clear();
     }
 
-    /// Assigns, sends and proposes what there is, and sets the timers for the next look.
+    /// Runs one round: assigns work, sends deliveries, proposes pending commands, and sets the timer for the next
+    /// wakeup.
     fn round(&mut self, view: View<'_>) {
         if self.leading.is_none() {
             return;
@@ -182,7 +185,7 @@ impl Loops {
         self.proposer
             .set_period_runs(leading.dispatcher.is_waiting() || leading.releaser.is_waiting());
         let due = due(&leading.dispatcher, &leading.releaser, now, has_quorum);
-        // Waking too early is harmless, and a watch that did not change wakes nobody.
+        // Spurious wakeups are harmless. The timer task is notified only if the deadline has changed.
         self.wake
             .send_if_modified(|current| std::mem::replace(current, due) != due);
     }
@@ -196,7 +199,8 @@ impl Loops {
         );
         self.admission.clear();
         self.admission.dead_letter_cap.follow(state);
-        // Streams would ask for one after the other: with thousands that takes seconds.
+        // Load all interfaces now. Otherwise the streams would query them one by one, which takes seconds with
+        // thousands of interfaces.
         for interface in state.interfaces() {
             self.admission.learn(interface);
         }
@@ -213,7 +217,7 @@ impl Loops {
                 interface: interface.id,
                 invariant: invariant.to_owned(),
             });
-            // Nobody waits for it.
+            // The proposal's result is not needed.
             drop(self.proposer.propose(vec![command]));
         }
     }
@@ -246,9 +250,9 @@ impl Loops {
     }
 
     fn follow(&mut self, store: &StateStore) {
-        // Only a leader sends payloads.
+        // Stop caching message bodies, because only a leader sends payloads.
         store.keep_bodies(false);
-        // The streams end with the senders that go here.
+        // Dropping the loops drops their channel senders, which ends the client streams.
         self.leading = None;
         self.waits = OutcomeWaits::default();
         self.admission.clear();
@@ -303,8 +307,8 @@ pub(super) fn follow_effect(
     }
 }
 
-/// When to look again. Without the quorum's word nothing goes out, cluster time may stand still, and what it has made
-/// due stays due: looking again now and then is enough.
+/// Returns when the loops must run next. Without a quorum lease nothing is sent and cluster time may stand still, so
+/// deadlines in cluster time would stay due. The loops then poll every `QUORUM_RECHECK` instead.
 pub(super) fn due(
     dispatcher: &Dispatcher,
     releaser: &Releaser,
@@ -328,7 +332,7 @@ pub(super) fn due(
     work.into_iter().chain(deliveries).chain(next_check).min()
 }
 
-/// The message of which an effect says that it is to be assigned.
+/// Returns the message that an `Effect::Work` asks to assign; `None` for other effects.
 const fn message_of(effect: &Effect) -> Option<MessageRef> {
     let Effect::Work {
         interface,
@@ -343,7 +347,8 @@ const fn message_of(effect: &Effect) -> Option<MessageRef> {
     })
 }
 
-/// The destination to which an effect says that something may be sent; of an interface with several the first.
+/// Returns the destination to prefetch for an effect that may allow a delivery. For `Effect::Released`, that is the
+/// interface's first destination.
 const fn destination_of(effect: &Effect) -> Option<DestinationKey> {
     let (interface, destination) = match *effect {
         Effect::Released { interface } => (interface, DestinationNumber(0)),
@@ -408,7 +413,7 @@ impl Observer for Loops {
             }
             (Event::Follow, _) => self.follow(view.store),
             (Event::Ask(question), _) => question(self.leader_view(view)),
-            // A stream's last words may come after the end of its leader.
+            // A stream's last events may arrive after this node has stepped down.
             (_, None) => {}
             (Event::Tick, Some(leading)) => {
                 leading.dispatcher.tick(state, now);
@@ -442,7 +447,8 @@ impl Observer for Loops {
             }
             (Event::WorkerFreed { session, freed }, Some(leading)) => {
                 leading.dispatcher.freed(state, session, &freed, now);
-                // A report that moves neither its message nor the watermark has no effect.
+                // A report that moves neither its message nor the watermark produces no `Effect`, so the outcome waits
+                // must be rechecked here.
                 self.waits
                     .touch(freed.iter().map(|freed| freed.message.interface));
             }
@@ -501,7 +507,8 @@ impl Observer for Loops {
         self.gate.follow(view.state.access());
         self.gate.restores.follow(view.state);
         self.quarantined.look(view.state, &self.metrics);
-        // A leader installs no snapshots: whoever sent this one leads, and the end of this one's lead is on its way.
+        // A leader never installs a snapshot. The sender is therefore the leader, and this node can step down without
+        // waiting for `Event::Follow`.
         self.follow(view.store);
     }
 
@@ -539,7 +546,8 @@ impl Timers {
                 }
                 () = sleep => {
                     machine.send(Event::Tick);
-                    // The tick moves the date on; until it has, there is nothing to wake for.
+                    // Wait until the tick has set a new deadline, so that the expired one does not fire again in a busy
+                    // loop.
                     let _ = tokio::time::timeout(QUORUM_RECHECK, self.0.changed()).await;
                 }
             }

@@ -1,12 +1,14 @@
 //! Decides whether the loss of an assignment counts against its message.
 //!
-//! A worker that a message has crashed, and one whose network drops large packets, look the same at first. The evidence
-//! comes seconds later, if the same process reconnects without the assignment. Waiting for it would delay the recovery
-//! from every crash, so only the loss that would fail a message waits. An earlier one is recorded at once, and is
-//! *refunded* when the evidence comes: the message's next loss is then not counted. Nor are the losses of a process
-//! that has just missed an assignment. A process crashes only once, so this allows no crash loop.
+//! A worker that a message has crashed, and a worker whose network drops large packets, look the same at first. The
+//! evidence comes seconds later, if the same process reconnects without the assignment. Waiting for that evidence would
+//! delay the recovery from every crash, so only the loss that would fail a message waits. An earlier loss is recorded
+//! at once, and is *refunded* if the evidence comes: the message's next loss is then not counted. The losses of a
+//! process that has recently missed an assignment are not counted either. A process crashes only once, so this allows
+//! no crash loop.
 //!
-//! All of this is in the leader's memory. A new leader knows no refunds, but waits before a failure all the same.
+//! All of this is in the leader's memory. A new leader knows of no refunds, but still waits before a loss that would
+//! fail a message.
 
 use super::dispatcher::{Dispatcher, Lost, current_turn, staged};
 use super::frames::{HeldAssignment, WorkerId};
@@ -17,22 +19,24 @@ use crate::log_throttle::LogThrottle;
 use ordo_core::{ClusterTime, FeatureLevel, StageNumber, State, Turn};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Time for which the loss that would fail a message waits for its worker to reconnect.
+/// How long the leader waits for a worker to reconnect before recording a loss that would fail the message.
 pub(super) const LAST_LOSS_WAIT_MS: u64 = 10_000;
-/// While its stream is open, it also waits until the assignment is this old. A library's pings take up to 30 s to find
-/// that a connection has stalled.
+/// If a lease expires on an open stream, a loss that would fail the message also waits until the assignment is this
+/// old. A client library's pings take up to 30 s to detect a stalled connection.
 pub(super) const STALL_NOTICED_MS: u64 = 35_000;
-/// Time for which the losses of a worker that has missed an assignment are not counted.
+/// How long a worker's losses are excused after an assignment has failed to arrive there.
 pub(super) const BAD_LINK_MS: u64 = 120_000;
-/// Most losses that are remembered.
+/// Maximum number of losses that are remembered for refunds.
 const REMEMBERED_MAX: usize = 65_536;
 
-/// The latest losses of assignments that may never have arrived.
+/// Recent losses of assignments that may never have reached their workers.
 #[derive(Debug, Default)]
 pub(super) struct RecentLosses {
-    /// Those without evidence yet, each with its stage if it was charged to the message.
+    /// For each worker, the lost assignments that may or may not have arrived. The value is the stage if the loss was
+    /// counted against the message, and `None` otherwise.
     in_doubt: BTreeMap<WorkerId, BTreeMap<(MessageRef, Turn), Option<StageNumber>>>,
-    /// Those that were charged although they never arrived.
+    /// Losses that were counted although the assignment never arrived, each with its stage. Each excuses one later loss
+    /// of the message in that stage.
     refunds: BTreeMap<(MessageRef, Turn), StageNumber>,
     oldest_first: VecDeque<(WorkerId, MessageRef, Turn)>,
     full_log: LogThrottle,
@@ -56,7 +60,7 @@ impl RecentLosses {
         of_worker.insert((message, held.turn), is_charged.then_some(held.stage));
     }
 
-    /// Lets a loss stand, as when its worker reports late.
+    /// Removes a loss from the refund candidates, as when a late report proves that the assignment arrived.
     pub(super) fn settle(&mut self, worker: WorkerId, message: MessageRef, turn: Turn) {
         if let Some(of_worker) = self.in_doubt.get_mut(&worker) {
             of_worker.remove(&(message, turn));
@@ -66,7 +70,7 @@ impl RecentLosses {
         }
     }
 
-    /// Uses up a refund. Returns false if the message has none in this stage.
+    /// Uses up a refund from an earlier turn. Returns false if the message has none in this stage.
     fn take_refund(&mut self, message: MessageRef, held: &Held) -> bool {
         let mut earlier = self.refunds.range((message, Turn(0))..(message, held.turn));
         let found = earlier.find_map(|(key, stage)| (*stage == held.stage).then_some(*key));
@@ -75,7 +79,8 @@ impl RecentLosses {
 }
 
 impl Dispatcher {
-    /// Gives up an assignment, or returns the time until which that has to wait.
+    /// Queues the loss of an assignment for proposal, and decides whether the loss is excused. If the loss would fail
+    /// the message and must first wait for the worker to reconnect, returns the end of that wait instead.
     pub(super) fn lose(
         &mut self,
         state: &State,
@@ -136,8 +141,9 @@ impl Dispatcher {
         None
     }
 
-    /// Finds the assignments that never reached a worker: those that it has lost or has `left` on its last stream, and
-    /// that are not among the `holds` of its hello.
+    /// Finds the assignments that never reached a worker that has just reconnected, and refunds those already counted
+    /// as losses. An assignment was missed if it was never extended, was recently lost or is `left` over from the
+    /// previous stream, and is not among the `holds` in the worker's hello.
     pub(super) fn note_missed(
         &mut self,
         state: &State,
@@ -162,7 +168,7 @@ impl Dispatcher {
         if missed.is_empty() {
             return;
         }
-        // One miss is usual when a connection breaks.
+        // One miss is normal when a connection breaks, so warn only about a repeated miss.
         if now.cluster < worker.bad_link_until && recent.missed_log.may_log() {
             tracing::warn!(
                 worker = ?worker.name,

@@ -1,18 +1,18 @@
-//! Bounds on the memory that the loops keep and read ahead.
+//! Limits on the memory that the leader loops retain and prefetch.
 //!
-//! A burst of messages leaves large maps behind, so they shrink once they are empty. With thousands of interfaces most
-//! lookups miss the processor's caches, so the loops read a batch ahead and wait for many misses at once.
+//! A burst of messages leaves large maps behind, so the maps shrink once they are empty. With thousands of interfaces,
+//! most lookups miss the CPU cache, so the loops prefetch a batch at a time and let the misses overlap.
 
 use crate::fixed_map::FixedMap;
 use std::hash::Hash;
 
-/// Entries for which a map keeps capacity while it is empty.
+/// Capacity, in entries, that an empty collection retains.
 pub(super) const KEPT: usize = 1_024;
-/// Effects, delivery queues or interfaces for which memory is read ahead of time at once: it has to stay in the
-/// processor's caches until they are looked at.
+/// Number of effects, delivery queues or interfaces that are prefetched together. A batch must be small enough to stay
+/// in the CPU cache while being handled.
 pub(super) const READ_AHEAD: usize = 128;
 
-/// Releases the memory that a map took when it had many entries, once it has none.
+/// Shrinks an empty map, to free the memory left over from a burst of entries.
 pub(super) fn release_memory<K: Eq + Hash, V>(map: &mut FixedMap<K, V>) {
     if map.is_empty() {
         map.shrink_to(KEPT);

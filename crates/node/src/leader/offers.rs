@@ -1,10 +1,12 @@
-//! Offers a destination to the owner of its prefix when it has something to deliver, and takes it back when it is idle.
+//! Offers a destination to the owner of its prefix when there is something to deliver, and ends the subscription when
+//! the destination is idle.
 //!
 //! The owner answers an offer with an ordinary subscription by name, so grants, epochs and positions work as they do
-//! without a prefix. An offer is only a hint: it is repeated until the destination has a holder.
+//! without a prefix. An offer is only a hint, and is repeated until the destination has a holder.
 //!
-//! A destination with nothing to deliver is offered for a short *visit* in two cases. If its position is doubted, the consumer
-//! has to read that under the grant. After a switch back, it has to free the receiver for the other system.
+//! A destination with nothing to deliver is offered for a short *visit* in two cases. If the receiver's position seems
+//! too low, the consumer must read the position again while holding the grant. After a switch back, the consumer must
+//! free the receiver for the other system.
 
 use super::deadlines::Deadlines;
 use super::delivery_queue::{GrantPhase, Subscriber};
@@ -20,34 +22,37 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Least time after which an offer is repeated.
+/// Minimum interval before an offer is repeated to the same owner.
 const OFFER_AGAIN: Duration = Duration::from_secs(5);
-/// Time after which a subscription without any delivery is idle.
+/// The idle timeout of a subscription that has had nothing to deliver.
 const VISIT: Duration = Duration::from_secs(1);
-/// Most visits that are offered from the start of one pass to the next, so that they leave subscriptions for messages.
+/// Maximum number of visits (offers of destinations with nothing to deliver) in one pass over the vacant destinations.
+/// The limit leaves subscriptions available for destinations that have messages.
 const VISITS_MAX: usize = 20_000;
 
 /// The destinations that wait for a consumer, and those that may become idle.
 #[derive(Debug, Default)]
 pub(super) struct Offers {
-    /// The destinations without a holder that need one or have subscribers, each with its last offer.
+    /// The destinations that have no holder, but need one or have subscribers. The value is the recipient and time of
+    /// the last offer, if any.
     pub(super) vacant: BTreeMap<DestinationKey, Option<(SubscriptionKey, Instant)>>,
-    /// Where the current pass over `vacant` goes on.
+    /// The position at which the current pass over `vacant` resumes; `None` between passes.
     cursor: Option<Bound<DestinationKey>>,
-    /// When the next pass begins.
+    /// When the next pass over `vacant` begins.
     review_at: Option<Instant>,
-    /// The visits that were offered since the last pass began.
+    /// Number of destinations with nothing to deliver that were offered since the last pass began.
     visits: usize,
-    /// The destinations whose consumer knows that they are switched back.
+    /// The destinations whose consumer has already been told that the interface is switched back.
     switched_back: BTreeSet<DestinationKey>,
-    /// The destinations whose receiver seems to be behind: see `position_checks.rs`.
+    /// The destinations whose receiver seems to have lost messages, pending confirmation (see `position_checks.rs`).
     pub(super) doubted: BTreeSet<DestinationKey>,
     /// When to check whether a destination has become idle.
     pub(super) idle: Deadlines<Instant, DestinationKey>,
 }
 
 impl Offers {
-    /// Returns true if a destination has something to deliver, or needs a visit.
+    /// Returns true if a destination needs a consumer: to deliver messages, to confirm a low position, or to learn of a
+    /// switch back.
     pub(super) fn is_needed(
         &self,
         key: DestinationKey,
@@ -65,12 +70,12 @@ impl Offers {
         self.switched_back.remove(&key);
     }
 
-    /// Has all vacant destinations examined again, at this time at the latest.
+    /// Schedules a pass over all vacant destinations, to begin no later than `at`.
     pub(super) fn review_from(&mut self, at: Instant) {
         self.review_at = Some(self.review_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// The time from which [`Releaser::review_offers`] has something to do.
+    /// Returns the next time at which [`Releaser::review_offers`] has work to do.
     pub(super) fn next(&self, now: Instant) -> Option<Instant> {
         let review_at = if self.cursor.is_some() {
             Some(now)
@@ -97,7 +102,7 @@ pub(super) fn has_deliveries(interface: &Interface, destination: &Destination) -
 }
 
 impl Releaser {
-    /// Notes whether a destination is vacant, and offers it if it needs a consumer.
+    /// Records whether a destination lacks a holder, and sends an offer to the prefix's owner if a consumer is needed.
     pub(super) fn follow_vacancy(
         &mut self,
         key: DestinationKey,
@@ -133,7 +138,7 @@ impl Releaser {
                 self.offers.visits += 1;
             }
             *offered = Some((owner.key, now.instant));
-            // A stream that has ended reports that itself.
+            // A send error can be ignored: a stream that has ended notifies the releaser itself.
             let _ = owner.push.send(DeliverPush::Offer {
                 number: owner.key.number,
                 interface: interface.id,
@@ -143,7 +148,8 @@ impl Releaser {
         self.offers.review_from(now.instant + OFFER_AGAIN);
     }
 
-    /// Lets others have one interface's destination for as long as a claim lasts.
+    /// Excludes the named interface from a prefix subscription for as long as the subscription lasts, so that other
+    /// consumers can get the grant.
     pub(crate) fn yield_interface(
         &mut self,
         state: &State,
@@ -160,7 +166,7 @@ impl Releaser {
         }
     }
 
-    /// Repeats offers, passes vacant destinations on after a change of owner, and ends idle subscriptions.
+    /// Repeats unanswered offers, offers vacant destinations to a prefix's new owner, and ends idle subscriptions.
     pub(super) fn review_offers(&mut self, state: &State, now: Now) {
         for _ in 0..DUE_AT_ONCE {
             if let Some(key) = self.offers.next_to_review(now.instant) {
@@ -174,7 +180,7 @@ impl Releaser {
         }
     }
 
-    /// Ends the waiting subscriptions that were made for a prefix which another consumer owns now.
+    /// Ends a destination's waiting subscriptions that came from an offer, if another consumer now owns the prefix.
     pub(super) fn dismiss_standbys(&mut self, state: &State, key: DestinationKey) {
         let Some(((interface, destination), queue)) =
             find(state, key).zip(self.queues.get_mut(&key))
@@ -199,7 +205,7 @@ impl Releaser {
         }
     }
 
-    /// Starts to watch a destination for idleness, when a subscription that allows that is added.
+    /// Starts a destination's idle timer. Called when a subscription with an idle timeout is added.
     pub(super) fn watch_idleness(&mut self, state: &State, key: DestinationKey, now: Now) {
         if let Some(((interface, destination), queue)) =
             find(state, key).zip(self.queues.get_mut(&key))
@@ -211,7 +217,8 @@ impl Releaser {
         }
     }
 
-    /// Ends the subscriptions to an idle destination that allow it, provided that its prefix has a consumer.
+    /// Ends a destination's subscriptions whose idle timeout has expired. A destination does not count as idle while
+    /// deliveries or replies are outstanding, or without a covering prefix subscription.
     fn end_idle(&mut self, state: &State, key: DestinationKey, now: Now) {
         let Some(((interface, destination), queue)) =
             find(state, key).zip(self.queues.get_mut(&key))

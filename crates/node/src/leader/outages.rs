@@ -1,9 +1,9 @@
 //! Proposes the probes of suspended stages, and the failure of deferred messages whose deadlines have passed.
 //!
-//! A suspended stage keeps its messages where they are, and only its interface is taken off the stage's lists, so an
-//! outage costs the same however many messages wait. After the pause one ready message is proposed as the probe, and
-//! only that one is assigned. The messages take turns, so that one which always fails cannot keep the others waiting.
-//! The log names the probe, so a new leader assigns the same one.
+//! The messages of a suspended stage stay queued, and only their interface is removed from the stage's service order,
+//! so an outage costs the same however many messages wait. After the pause, one ready message is proposed as the probe,
+//! and only that message is assigned. Probes rotate through the messages, so that one which always fails cannot block
+//! the others. The log records the probe, so a new leader assigns the same message.
 
 use super::dispatcher::Dispatcher;
 use super::now::Now;
@@ -16,7 +16,8 @@ use ordo_core::{
 };
 
 impl Dispatcher {
-    /// Follows a stage that was suspended, tried or resumed, or whose interface was paused or goes on.
+    /// Updates the queues and timers after a stage was suspended, probed or resumed, or after the interface was paused
+    /// or resumed.
     pub(crate) fn stage_changed(
         &mut self,
         state: &State,
@@ -48,7 +49,8 @@ impl Dispatcher {
         self.stage_timers.due.set((id, stage), now.cluster);
     }
 
-    /// Finds out which suspended stages are to be tried and which deadlines have passed.
+    /// Handles the stage timers that are due: collects commands to probe suspended stages, and to fail deferred
+    /// messages that are past their deadlines.
     pub(super) fn look_at_stages(&mut self, state: &State, now: Now) {
         while !self.stage_timers.is_full() {
             let Some(key) = self.stage_timers.due.pop_due(now.cluster) else {
@@ -69,7 +71,8 @@ impl Dispatcher {
         }
     }
 
-    /// Proposes to fail the messages of a stage whose deadlines have passed. Returns the time of the next look.
+    /// Proposes to fail the deferred messages of a stage whose deadlines have passed. Returns when to check the stage
+    /// next.
     fn end_deadlines(
         &mut self,
         interface: &Interface,
@@ -89,7 +92,8 @@ impl Dispatcher {
                 continue;
             };
             if deadline_ms > time_ms {
-                // A clock that stands still is looked at again when it goes on.
+                // While the stage's clock is stopped, no timer is needed: `stage_changed` schedules a check when the
+                // clock restarts.
                 let runs = !interface.clock.is_stopped() && interface.outage(key.1).is_none();
                 return runs.then(|| now.cluster.after_ms(deadline_ms - time_ms));
             }
@@ -118,8 +122,9 @@ impl Dispatcher {
         None
     }
 
-    /// Proposes the probe of a stage whose pause is over. Returns the time of the next look; there is none while a probe
-    /// is out, while the stage waits for its dependency, or until a message is ready.
+    /// Proposes a probe for a suspended stage whose pause is over, and returns when to check the stage next. Returns
+    /// `None` if the interface's work is stopped, a probe is in flight, the stage waits for its dependency, or no
+    /// message is ready.
     fn try_stage(
         &mut self,
         state: &State,
@@ -166,15 +171,16 @@ impl Dispatcher {
         Some(now.cluster.after_ms(RETRY_MS))
     }
 
-    /// Takes the commands about stages that are to be proposed together. There are no others until
-    /// [`Self::stages_proposed`].
+    /// Takes the collected probe and deadline commands, to be proposed together. No more are collected until
+    /// [`Self::stages_proposed`] is called.
     pub(crate) fn take_stage_commands(&mut self) -> Vec<Command> {
         let timers = &mut self.stage_timers;
         timers.proposing |= !timers.commands.is_empty();
         std::mem::take(&mut timers.commands)
     }
 
-    /// Notes that the last commands about stages were applied or lost. What they did not change is looked at again.
+    /// Records that the proposal of probe and deadline commands has completed or failed. Commands that had no effect
+    /// are retried by their timers.
     pub(crate) fn stages_proposed(&mut self) {
         self.stage_timers.proposing = false;
     }

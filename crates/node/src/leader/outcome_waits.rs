@@ -1,43 +1,45 @@
-//! The calls that wait until messages have left a stage, so that a gateway can tell their sender of a final rejection.
+//! Tracks calls that wait until messages have left a stage, so that a gateway can tell the sender about a final
+//! rejection.
 //!
-//! A wait is checked when it begins, and then only in a round after something has happened on its interface: an effect,
-//! a report, or the departure of a worker. A wait ends early if its messages cannot be expected to move soon, because an
-//! outage must not move the backlog into the senders. The waits are not replicated. They end with this node's lead, and
-//! their callers ask the next leader.
+//! A wait is checked at the start, and then only in a round after something has happened on the interface: an effect, a
+//! report, or the departure of a worker. A wait ends early if its messages are not expected to move soon, because an
+//! outage must not push the backlog back into the senders. The waits are not replicated. They end when this node steps
+//! down, and their callers ask the next leader.
 
 use super::leader_view::LeaderView;
 use ordo_core::{GivenUp, Interface, InterfaceId, OnReject, Sequence, StageNumber, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 
-/// Most messages that all calls together may wait for.
+/// Maximum number of messages that all calls together may wait for.
 const AWAITED_MAX: usize = 20_000;
 
 /// Identifies a wait by its interface, and by a number that is unique on this node.
 pub type WaitKey = (InterfaceId, u64);
 
-/// A call that waits for messages of one interface.
+/// A call that waits until some messages of one interface have left a stage.
 pub struct OutcomeWait {
     pub(crate) stage: String,
     pub(crate) sequences: Vec<Sequence>,
-    /// Gets the progress of each message when the wait ends.
+    /// Receives the progress of each message in `sequences` when the wait ends.
     pub(crate) done: oneshot::Sender<Vec<Progress>>,
 }
 
-/// How far a message is with the awaited stage.
+/// A message's progress relative to the stage that a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// The message is on its way through the stage, or to it.
+    /// The message is in the awaited stage or an earlier one, and is not delayed.
     Pending,
-    /// The message is pending, but waits for a pause, an outage, a worker, a backoff or a deferral.
+    /// The message is pending, but is delayed by a pause, an outage, missing workers, a backoff or a deferral.
     Delayed,
-    /// The message is pending, and [`AWAITED_MAX`] was reached.
+    /// The message is pending, and the wait was refused because [`AWAITED_MAX`] was reached.
     Busy,
     /// The message has left the stage, and has not been finally rejected.
     Done,
-    /// The message was finally rejected, moved or finished, so its history decides.
+    /// The message was finally rejected, parked, moved or finished, so the outcome must be read from the message's
+    /// history.
     InHistory,
-    /// No stage up to the awaited one rejects finally, or the interface has no such stage.
+    /// Neither the awaited stage nor an earlier one has `on_reject = final`, or the interface has no such stage.
     NotFinal,
     /// The interface has no such message.
     Unknown,
@@ -46,9 +48,9 @@ pub(crate) enum Progress {
 /// The open waits of a leader.
 #[derive(Default)]
 pub(super) struct OutcomeWaits {
-    /// Each wait, with the number of its first messages that no longer keep it open.
+    /// Each open wait, with the number of leading entries in `sequences` that are no longer awaited.
     open: BTreeMap<WaitKey, (OutcomeWait, usize)>,
-    /// The number of messages in `open`.
+    /// Total number of messages of all waits in `open`.
     awaited: usize,
     /// The waits to check in the next round.
     due: BTreeSet<WaitKey>,
@@ -69,7 +71,7 @@ impl OutcomeWaits {
         }
     }
 
-    /// Ends a wait, if it is still open. The messages that it still waits for are reported as `pending_as`.
+    /// Ends a wait that is still open. Messages that are still pending are reported as `pending_as`.
     pub(super) fn end(&mut self, view: &LeaderView<'_>, key: WaitKey, pending_as: Progress) {
         let Some((wait, settled)) = self.open.remove(&key) else {
             return;
@@ -77,18 +79,19 @@ impl OutcomeWaits {
         self.awaited -= wait.sequences.len();
         let progress = wait.sequences.iter().enumerate().map(|(at, sequence)| {
             match progress_of(view, key.0, &wait.stage, *sequence) {
-                // The message's delay has ended while the wait went on for later messages.
+                // The message was delayed at an earlier check, and the delay has ended while the call waited for later
+                // messages.
                 Progress::Pending if at < settled => Progress::Delayed,
                 Progress::Pending => pending_as,
                 progress => progress,
             }
         });
         let progress = progress.collect();
-        // The caller may have left.
+        // The caller may have disconnected.
         let _ = wait.done.send(progress);
     }
 
-    /// Has the next round check the waits of these interfaces.
+    /// Marks the waits of these interfaces to be checked in the next round.
     pub(super) fn touch(&mut self, interfaces: impl Iterator<Item = InterfaceId>) {
         if self.is_empty() {
             return;
@@ -99,7 +102,7 @@ impl OutcomeWaits {
         }
     }
 
-    /// Has the next round check every wait.
+    /// Marks every wait to be checked in the next round.
     pub(super) fn touch_all(&mut self) {
         self.due.extend(self.open.keys());
     }
@@ -164,7 +167,7 @@ fn progress_of(
     }
 }
 
-/// The number of a stage, if that stage or an earlier one rejects finally.
+/// Returns the number of the named stage, if that stage or an earlier one has `on_reject = final`.
 fn final_stage(interface: &Interface, name: &str) -> Option<StageNumber> {
     let config = &interface.config;
     let last = config.stages.iter().position(|stage| stage.name == name)?;

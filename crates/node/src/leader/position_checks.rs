@@ -1,11 +1,13 @@
-//! Asks consumers for their receivers' positions, so that a quiet destination shows a loss without another message.
+//! Asks consumers for their receivers' stored positions, so that lost messages are noticed even on a destination
+//! without traffic.
 //!
-//! A *pass* queries all destinations of one stream, in batches. It runs when the stream claims or gets a prefix, when the
-//! consumer asks for it, and after any gap. After a restore it also queries standbys, and consumers without a store, since
-//! any of them may remember what the receiver got last.
+//! A *pass* queries all destinations of one stream, in batches. A pass runs when the stream claims or gets a prefix,
+//! when the consumer asks for one, and after any gap is found. After a restore, a pass also queries standbys and
+//! consumers without a position store, since any of them may remember what the receiver got last.
 //!
-//! A low position makes a destination *doubted*, which gets it offered, and stops its deliveries: they would overwrite the
-//! evidence. The gap counts only when the holder confirms it. For example, the answer 5 proves nothing if 6 was acknowledged after the query had left.
+//! A low position makes a destination *doubted*. A doubted destination is offered to the prefix's owner, and gets no
+//! deliveries, which would overwrite the evidence. The gap counts only when the holder of the grant confirms it. For
+//! example, the answer 5 proves nothing if 6 was acknowledged after the query was sent.
 
 use super::deadlines::Deadlines;
 use super::delivery_queue::Subscriber;
@@ -25,54 +27,58 @@ use std::mem;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Destinations that one round examines, which is also the most queries in a batch.
+/// Maximum number of destinations that one round examines, and so of queries in one batch.
 const POSITION_QUERIES_MAX: usize = 500;
-/// Pause after a store could not be read, or a proposal has failed.
+/// Backoff after a position store could not be read, or a proposal has failed.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
-/// A destination, and the subscription that can give its position.
+/// The target of a position query: the subscription to ask, and the destination to ask about.
 type Subject = (SubscriptionKey, DestinationKey);
 
-/// The streams that have queries to get or to answer.
+/// The position checks in progress on all consumer streams.
 #[derive(Debug, Default)]
 pub(super) struct PositionChecks {
     streams: BTreeMap<SessionId, Check>,
     pub(super) due: Deadlines<Instant, SessionId>,
-    /// The destinations whose store has not been readable, on which stream and since when.
+    /// The destinations whose position store could not be read, each with the stream that said so and the time of the
+    /// first failure.
     pub(super) unreadable: BTreeMap<DestinationKey, (SessionId, ClusterTime)>,
 }
 
+/// The progress of the position check on one consumer stream.
 #[derive(Debug, Default)]
 struct Check {
-    /// A pass begins when the current one is over.
+    /// True if another pass is to begin when the current one ends.
     wants_pass: bool,
-    /// The prefixes that the current pass has not finished, each with the first name that is left.
+    /// The prefixes that the current pass has not finished, as (subscription, prefix, interface name at which to
+    /// resume).
     prefixes: Vec<(SubscriptionKey, PrefixKey, String)>,
-    /// What is queried next.
+    /// The destinations to query next.
     waiting: BTreeSet<Subject>,
-    /// What could not be read. It is queried again when nothing else is left.
+    /// The destinations whose position could not be read. They are queried again when nothing else is left.
     unread: BTreeSet<Subject>,
-    /// The batch that awaits its answer.
+    /// The batch of queries that was sent and awaits its answer.
     asked: Vec<Asked>,
 }
 
 #[derive(Debug)]
 struct Asked {
     subject: Subject,
-    /// The last message that the receiver must have, or 0.
+    /// The last message that the receiver must have stored; 0 if nothing is expected.
     expected: Sequence,
-    /// The epoch, if the subscription had the grant.
+    /// The grant's epoch when the query was sent; `None` if the subscription did not hold the grant.
     epoch: Option<Epoch>,
 }
 
 impl PositionChecks {
-    /// Has all positions of a stream queried, from this time on.
+    /// Schedules a pass over all positions of a stream, to begin at `at` or when the current pass ends.
     pub(super) fn begin_pass(&mut self, session: SessionId, at: Instant) {
         self.streams.entry(session).or_default().wants_pass = true;
         self.due.set_earlier(session, at);
     }
 
-    /// Starts over after a failed proposal, and after a gap. That pass also shows if the gap's command came too late.
+    /// Handles the result of proposing a stream's positions. A new pass begins after a failed proposal, and after one
+    /// that recorded a gap. That pass also reveals whether the gap's command came too late to take effect.
     pub(super) fn proposed(
         &mut self,
         session: SessionId,
@@ -143,7 +149,8 @@ impl Releaser {
         }
     }
 
-    /// Queries the holder of a destination, if it stores positions. Returns false if there is no such holder.
+    /// Queues a position query for the holder of a destination's grant. Returns false if no connected holder stores
+    /// positions.
     fn ask_holder(&mut self, key: DestinationKey, now: Now) -> bool {
         let holder = self
             .served(key)
@@ -155,7 +162,8 @@ impl Releaser {
         holder.is_some()
     }
 
-    /// Queries a new holder, unless it follows an offer and has just presented all that was acknowledged.
+    /// Queries the position of a grant's new holder. No query is needed if the holder subscribed in response to an
+    /// offer, and presented a position that covers everything acknowledged.
     pub(super) fn check_new_holder(&mut self, state: &State, key: DestinationKey, now: Now) {
         let holder = self.served(key);
         let Some((holder, (interface, destination))) = holder.zip(find(state, key)) else {
@@ -173,7 +181,8 @@ impl Releaser {
         }
     }
 
-    /// Queries the holder before it gets the copies for a gap, if their deliveries cannot name what it must have by then.
+    /// Queries the holder's position before copies of missing messages are delivered after a restore. Those deliveries
+    /// cannot name the last acknowledged message, so the receiver cannot detect a further gap itself.
     pub(super) fn check_before_copies(
         &mut self,
         destination: &Destination,
@@ -188,7 +197,7 @@ impl Releaser {
         }
     }
 
-    /// Sends the next batch of queries on one stream.
+    /// Sends the next batch of position queries on one stream that is due.
     pub(super) fn query_positions(&mut self, state: &State, now: Now) {
         let Some(session) = self.positions.due.pop_due(now.instant) else {
             return;
@@ -246,7 +255,8 @@ impl Releaser {
         }));
     }
 
-    /// Returns what other subscriptions have to be asked.
+    /// Sends a batch of queries from `check.waiting`. Returns the queries whose subscription has ended, readdressed to
+    /// the owner of the prefix.
     fn send_queries(&mut self, state: &State, check: &mut Check, now: Now) -> Vec<Subject> {
         let mut queries = Vec::new();
         let mut stream = None;
@@ -268,7 +278,7 @@ impl Releaser {
                 .get(&subscription)
                 .filter(|claim| !claim.yielded.contains(&interface.id));
             let Some(subscriber) = holder.or(claim.map(|claim| &claim.subscriber)) else {
-                // The subscription has ended as idle, so the owner of its prefix answers instead.
+                // The subscription has ended after the idle timeout, so ask the owner of the prefix instead.
                 if let Some(owner) = self.prefixes.server_of(interface, key.destination) {
                     inherited.push((owner.key, key));
                 }
@@ -310,7 +320,7 @@ impl Releaser {
         inherited
     }
 
-    /// Takes a stream's answer to its batch of queries.
+    /// Handles a stream's answer to its batch of position queries.
     pub(crate) fn take_positions(
         &mut self,
         state: &State,
@@ -354,7 +364,8 @@ impl Releaser {
         self.positions.due.set(session, next_at);
     }
 
-    /// Returns the command that records what a position proves.
+    /// Compares a reported position with the expected one, and updates whether the destination is doubted. Returns a
+    /// command if the position confirms a gap, or adds information about the time before a restore.
     fn compare(
         &mut self,
         state: &State,
@@ -380,7 +391,7 @@ impl Releaser {
                     read_under: Some((epoch, asked.expected)),
                 }));
             }
-            // An answer from before the current epoch ends no doubt.
+            // An answer from an earlier epoch cannot clear the doubt, so the current holder is asked again.
             Some(epoch)
                 if epoch != destination.epoch
                     && self.offers.doubted.contains(&key)
@@ -388,7 +399,8 @@ impl Releaser {
             Some(_) => {
                 self.end_doubt(key);
             }
-            // A grant without a subscriber is about to end or to be renewed, so the next holder confirms the gap.
+            // Only the holder can confirm a gap. A grant without a subscriber is about to end or to be renewed, so in
+            // that case the next holder is asked.
             None if is_low && (self.served(key).is_none() || self.ask_holder(key, now)) => {
                 self.offers.doubted.insert(key);
                 self.follow_vacancy(key, Some((interface, destination)), now);
@@ -399,7 +411,8 @@ impl Releaser {
     }
 }
 
-/// The command that presents a position from before a recent restore, if that says more than the checkpoint does.
+/// Returns a command that records a position from before a recent restore, if the position is ahead of the
+/// destination's checkpoint.
 pub(super) fn earlier_position(
     state: &State,
     key: DestinationKey,

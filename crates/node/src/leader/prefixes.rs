@@ -1,9 +1,9 @@
 //! Decides which consumer owns a prefix. `offers.rs` gives the owner its destinations.
 //!
-//! A subscription to a prefix is a *claim*. The claims to one prefix and destination stand in a line, and one
-//! becomes the owner through the log. It stays the owner for as long as it would keep a grant (guarantee 6).
+//! A subscription to a prefix is a *claim*. The claims to one prefix and destination form a queue, and one of them
+//! becomes the owner through the log. Ownership has the same timeouts as a grant (guarantee 6).
 //!
-//! A claim is narrowed to the consumer's roles, and can then stand in several lines. For example, two consumers claim
+//! A claim is narrowed to the consumer's roles, and can then be in several queues. For example, two consumers claim
 //! `in/`, one with a role on `in/north` and one on `in/south`. Each owns its own part, and neither stands by.
 
 use super::deadlines::Deadlines;
@@ -22,21 +22,23 @@ use ordo_wire::v1::{Reason, ReceiverHabits};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
-/// Most prefixes with an owner or a claim, each counted once for each destination.
+/// Maximum number of (prefix, destination) pairs that have an owner or a claim.
 const LINES_MAX: usize = 10_000;
-/// Lines that one round examines. A new owner can cost a pass over its interfaces.
+/// Maximum number of claim queues that one round examines. A change of owner can cost a pass over the prefix's
+/// interfaces.
 const LINES_AT_ONCE: usize = 4;
-/// Shown in place of the owner's name while a prefix waits for grants to end.
+/// Shown to standbys in place of the owner's name while existing grants keep a prefix from getting an owner.
 const OLDER_RELAY: &str = "an earlier or older gateway, which subscribes to each interface";
 
-/// The claims to all prefixes.
+/// All prefix subscriptions (claims), and the queues in which they wait for ownership.
 #[derive(Debug, Default)]
 pub(super) struct Prefixes {
     lines: BTreeMap<PrefixKey, Line>,
     pub(super) claims: BTreeMap<SubscriptionKey, Claim>,
-    /// When each line is examined next.
+    /// When each prefix's claim queue is examined next.
     pub(super) due: Deadlines<Instant, PrefixKey>,
-    /// The prefixes whose owner names another receiver than the owner of a shorter one, each with a text for the status.
+    /// The prefixes whose owner names a different receiver than the owner of a shorter prefix, each with a
+    /// human-readable warning.
     conflicts: BTreeMap<PrefixKey, String>,
 }
 
@@ -44,7 +46,7 @@ pub(super) struct Prefixes {
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) subscriber: Subscriber,
-    /// The prefix before it was narrowed.
+    /// The prefix that the consumer asked for, before narrowing to the consumer's roles.
     pub(super) requested: String,
     pub(super) keys: Vec<PrefixKey>,
     pub(super) yielded: BTreeSet<InterfaceId>,
@@ -53,18 +55,19 @@ pub(super) struct Claim {
     is_announced: bool,
 }
 
+/// The claims to one prefix and destination, and the current owner.
 #[derive(Debug)]
 pub(super) struct Line {
-    /// In order of arrival.
+    /// The subscriptions that claim this prefix, in order of arrival.
     pub(super) claims: Vec<SubscriptionKey>,
     /// The owner in the state, or the one that is being proposed.
     pub(super) owner: Option<Holder>,
-    /// The owner's claim, while it is connected and its ownership is committed.
+    /// The owner's subscription; `None` while the owner is disconnected or the ownership is not yet committed.
     pub(super) serving: Option<SubscriptionKey>,
-    /// The time at which an owner without a claim loses the prefix.
+    /// The time at which a disconnected owner loses the prefix, unless it reconnects first.
     kept_until: Instant,
     is_proposing: bool,
-    /// A destination whose grant keeps the first claim from becoming the owner.
+    /// A destination whose grant prevents every claim from becoming the owner (see `succession.rs`).
     pub(super) blocker: Option<DestinationKey>,
 }
 
@@ -88,7 +91,7 @@ impl Line {
 }
 
 impl Prefixes {
-    /// Each owner has `SILENCE_MAX` from now to find the new leader.
+    /// Loads the prefix owners from the state, for a new leader. Each owner has `SILENCE_MAX` from now to reconnect.
     pub(super) fn new(state: &State, now: Instant) -> Self {
         let mut prefixes = Self::default();
         for (key, owner) in state.prefix_owners() {
@@ -104,13 +107,15 @@ impl Prefixes {
         self.lines.is_empty()
     }
 
-    /// The line of the longest prefix that covers a destination, and whose owner has not yielded it.
+    /// Returns the claim queue of the longest prefix that covers a destination, skipping prefixes whose owner has
+    /// yielded the interface.
     pub(super) fn line_for(
         &self,
         interface: &Interface,
         number: DestinationNumber,
     ) -> Option<&Line> {
-        // The grant of a lock decides which bridge runs a route, so no prefix may reserve it.
+        // The grant on a JMS bridge's lock interface decides which bridge runs a route, so no prefix may reserve that
+        // grant.
         if self.is_empty() || interface.is_bridge_lock() {
             return None;
         }
@@ -124,7 +129,8 @@ impl Prefixes {
             })
     }
 
-    /// The only consumer that may get a destination's next grant.
+    /// Returns the owner of the prefix that covers a destination. Only that consumer may get the destination's next
+    /// grant.
     pub(super) fn owner_of(
         &self,
         interface: &Interface,
@@ -133,7 +139,7 @@ impl Prefixes {
         self.line_for(interface, number)?.owner.as_ref()
     }
 
-    /// The subscription to which a destination is offered.
+    /// Returns the prefix subscription to which a destination is offered, if the owner is connected.
     pub(super) fn server_of(
         &self,
         interface: &Interface,
@@ -143,7 +149,8 @@ impl Prefixes {
         Some(&self.claims[&serving].subscriber)
     }
 
-    /// The conflict of the longest prefix that covers a destination and has one.
+    /// Returns the warning about differing receivers, for the longest prefix that covers a destination and has such a
+    /// conflict.
     pub(super) fn conflict_at(
         &self,
         interface: &Interface,
@@ -158,7 +165,7 @@ impl Prefixes {
             .map(String::as_str)
     }
 
-    /// The receiver that the connected owner of a prefix names.
+    /// Returns the receiver name that a prefix's owner gave, if the owner is connected and gave one.
     fn receiver_of(&self, key: &str) -> Option<&str> {
         let receiver = &self.claims[&self.lines.get(key)?.serving?]
             .subscriber
@@ -166,7 +173,8 @@ impl Prefixes {
         (!receiver.is_empty()).then_some(receiver)
     }
 
-    /// Compares the receivers of a prefix whose owner has changed, and of the longer ones under it, with those above them.
+    /// Recomputes `conflicts` for a prefix whose owner has changed, and for the longer prefixes under it. A prefix has
+    /// a conflict if its owner names a different receiver than the owner of a shorter prefix.
     ///
     /// For example, `in/` goes to one laboratory and `in/icu/` to another. While the second gateway restarts, the first
     /// one gets the orders of `in/icu/`, and sends them to its own laboratory.
@@ -202,7 +210,7 @@ impl Prefixes {
             .any(|key| self.lines[key].is_owned_by(claim))
     }
 
-    /// Returns true if a consumer covers an interface by a longer or shorter prefix than `key`.
+    /// Returns true if the consumer also claims a prefix other than `key` that covers the interface.
     pub(super) fn has_other_claim(
         &self,
         consumer: ConsumerId,
@@ -219,7 +227,8 @@ impl Prefixes {
             .any(|claim| self.claims[claim].subscriber.consumer == consumer)
     }
 
-    /// Puts a claim in its lines. It replaces the same claim on an earlier stream.
+    /// Adds a claim to the queues of its prefixes, replacing the same consumer's identical claim from an earlier
+    /// stream.
     fn claim(&mut self, state: &State, event: ClaimEvent, now: Instant) {
         let claim = Claim {
             requested: event.subscribe.interface.clone(),
@@ -243,7 +252,8 @@ impl Prefixes {
         self.extend(state, subscription, event.keys, now);
     }
 
-    /// Puts a claim in those of these lines in which it does not stand yet, or ends it at a limit.
+    /// Adds a claim to the queue of each prefix in `keys` that it has not joined yet. Ends the subscription if that
+    /// would exceed a limit.
     pub(super) fn extend(
         &mut self,
         state: &State,
@@ -254,7 +264,8 @@ impl Prefixes {
         let Some(claim) = self.claims.get_mut(&subscription) else {
             return;
         };
-        // Consumers that have gained the same role say so with their next heartbeats, and the active one should win.
+        // Delay the choice of an owner when a claim is extended. Other consumers that gained the same role extend their
+        // claims with their next heartbeats, and the active consumer should win.
         let settled_at = if claim.keys.is_empty() {
             now
         } else {
@@ -286,7 +297,7 @@ impl Prefixes {
         }
     }
 
-    /// Removes a claim. What it owns stays for as long as its consumer may be silent, so that it can come back.
+    /// Removes a claim. The consumer keeps any owned prefixes until the heartbeat timeout, to allow for a reconnect.
     pub(super) fn remove(
         &mut self,
         subscription: SubscriptionKey,
@@ -296,7 +307,7 @@ impl Prefixes {
         self.remove_until(subscription, silent_at, now)
     }
 
-    /// Removes a claim, and frees what it owns at once.
+    /// Removes a claim, and frees any owned prefixes immediately.
     pub(super) fn give_back(
         &mut self,
         subscription: SubscriptionKey,
@@ -324,7 +335,7 @@ impl Prefixes {
         Some(claim.subscriber)
     }
 
-    /// Notes that a proposal about a prefix has been applied, or has failed.
+    /// Handles the result of a proposal to change a prefix's owner, and schedules the prefix to be examined again.
     pub(super) fn proposed(&mut self, key: &PrefixKey, is_applied: bool, now: Instant) {
         if let Some(line) = self.lines.get_mut(key) {
             line.is_proposing = false;
@@ -339,7 +350,7 @@ impl Prefixes {
             .expect("a line lasts while it has a claim or a deadline")
     }
 
-    /// Ends the silent claims of a line, and makes it follow the owner in the state.
+    /// Ends a prefix's claims whose heartbeats have timed out, and copies the prefix's owner from the state.
     fn refresh(&mut self, state: &State, key: &PrefixKey, now: Instant) {
         for subscription in self.lines[key].claims.clone() {
             let silent_at = self.claims[&subscription].subscriber.silent_at();
@@ -359,7 +370,7 @@ impl Prefixes {
         self.line(key).serving = serving;
     }
 
-    /// Tells the claims of a line whether they own anything, if that has changed.
+    /// Tells each consumer that claims this prefix whether it is an owner or a standby, if that has changed.
     fn announce(&mut self, state: &State, key: &PrefixKey) {
         let line = &self.lines[key];
         for subscription in &line.claims {
@@ -378,7 +389,7 @@ impl Prefixes {
                     .tell_waiting(line.owner.as_ref().map_or(OLDER_RELAY, |owner| &owner.name));
             } else if !was_announced {
                 claim.subscriber.announced_holder = None;
-                // A stream that has ended reports that itself.
+                // A send error can be ignored: a stream that has ended notifies the releaser itself.
                 let _ = claim.subscriber.push.send(DeliverPush::Owned {
                     number: subscription.number,
                     habits: claim.wants_habits.then(|| habits_under(state, claim)),
@@ -395,7 +406,7 @@ impl Releaser {
         self.prefixes.claim(state, event, now);
     }
 
-    /// Examines the lines that have changed, or in which a consumer may have fallen silent.
+    /// Examines the claim queues that have changed, or in which a consumer's heartbeat may have timed out.
     pub(super) fn settle_prefixes(&mut self, state: &State, now: Instant) {
         for _ in 0..LINES_AT_ONCE {
             let Some(key) = self.prefixes.due.pop_due(now) else {
@@ -468,7 +479,7 @@ impl Releaser {
     }
 }
 
-/// What any destination under a claim's prefixes has learned about the claim's receiver.
+/// Merges what the destinations under a claim's prefixes have learned about how the claim's receiver replies.
 fn habits_under(state: &State, claim: &Claim) -> ReceiverHabits {
     let receiver = receiver_hash(&claim.subscriber.receiver);
     let destinations = claim

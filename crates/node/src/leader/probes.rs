@@ -1,11 +1,11 @@
-//! Decides when the waiters of each dependency are tried again (guarantee 8).
+//! Decides when the messages, stages and destinations that wait for a failing dependency are tried again (guarantee 8).
 //!
-//! They stand in one line for each dependency, in which, apart from those with a long pause of their own, the
-//! least recently tried comes first. A timer wakes one as a *probe*, and each message that passes wakes three. A broken
-//! dependency therefore gets one repeated try every 15 s however many interfaces wait, while a recovered one is back at
-//! full flow after a few round trips: 1, 3, 9, 27 and so on.
+//! Each dependency has one *wait queue*. The least recently tried waiter comes first, unless it has a long pause of its
+//! own. A timer wakes one waiter as a *probe*, and each message that passes wakes three. A broken dependency therefore
+//! gets one retry every 15 s however many interfaces wait, while a recovered one is back at full flow after a few round
+//! trips: 1, 3, 9, 27 and so on.
 //!
-//! The state only marks the waiters. The lines exist in the leader's memory, and a new leader builds them again.
+//! The state only marks the waiters. The queues exist in the leader's memory, and a new leader rebuilds them.
 
 use super::deadlines::Deadlines;
 use ordo_core::limits::PAUSE_MS_DEFAULT;
@@ -14,47 +14,49 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 use std::ops::RangeInclusive;
 
-/// Waiters that one passed message wakes.
+/// Number of waiters that are woken each time a message passes through their dependency.
 const WOKEN_BY_PASS: usize = 3;
-/// Waiters that one round looks at.
+/// Maximum number of waiters that one round handles.
 const AT_ONCE: usize = 1_024;
 
-/// A waiter, with the times that its interface and its last report have set.
+/// An entry in a dependency's wait queue: a waiter, and the time limits for the next try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiting {
     pub(super) waiter: Waiter,
-    /// The end of its own pause. It is not tried earlier, even if it is woken.
+    /// The end of the waiter's own pause or backoff. The waiter is not tried earlier, even if woken.
     pub(super) not_before: ClusterTime,
     /// The longest time between probes, in milliseconds.
     pub(super) probe_ms_max: u64,
 }
 
 impl Waiting {
-    /// Its place in the line: the time of its last try, or later if its own pause outlasts the next probe.
+    /// Returns the sort key in the wait queue: the time of the last try, or a later time if the waiter's own pause
+    /// outlasts the longest probe interval.
     fn place(&self) -> ClusterTime {
         let ready = ClusterTime(self.not_before.0.saturating_sub(self.probe_ms_max));
         self.waiter.tried_at.max(ready)
     }
 
-    /// The time of the probe that follows a try. The pause is as long as the wait so far, so a blip costs only a second.
+    /// Returns the time of the next probe after a try at `tried_at`. The pause equals the wait so far, from 1 s up to
+    /// `probe_ms_max`, so a brief outage costs only a second.
     fn probe_after(&self, since: ClusterTime, tried_at: ClusterTime) -> ClusterTime {
         let waited_ms = tried_at.0.saturating_sub(since.0);
         tried_at.after_ms(waited_ms.max(PAUSE_MS_DEFAULT).min(self.probe_ms_max))
     }
 }
 
-/// The lines of all dependencies. `K` names a message, a stage or a destination.
+/// The wait queues of all dependencies. `K` identifies a waiter: a message, a stage or a destination.
 #[derive(Debug)]
 pub(super) struct Probes<K> {
-    /// Everything that is in a line or in `woken`. Some of it may have been canceled or deleted.
+    /// Every waiter that is in a wait queue or in `woken`. Some may have been canceled or deleted since.
     waiting: BTreeMap<K, Waiting>,
     lines: BTreeMap<DependencyId, BTreeSet<(ClusterTime, K)>>,
-    /// The start of the longest wait that each line has had.
+    /// For each dependency, the earliest start of a wait since its queue was last empty.
     since: BTreeMap<DependencyId, ClusterTime>,
     timers: Deadlines<ClusterTime, DependencyId>,
-    /// The number of waiters that are still to be woken in each line.
+    /// For each dependency, the number of waiters that are still to be woken.
     wakes: BTreeMap<DependencyId, usize>,
-    /// Woken waiters, by the ends of their own pauses.
+    /// Waiters that have been woken, each due when its own pause ends.
     woken: Deadlines<ClusterTime, K>,
 }
 
@@ -72,7 +74,8 @@ impl<K> Default for Probes<K> {
 }
 
 impl<K: Ord + Copy + Hash> Probes<K> {
-    /// Puts a waiter in its line, or removes one that no longer waits. Returns true if it waits.
+    /// Adds or updates a waiter's entry in the dependency's queue, or removes the entry if `waiting` is `None`. Returns
+    /// true if the waiter is waiting.
     pub(super) fn follow(&mut self, key: K, waiting: Option<Waiting>) -> bool {
         if self.waiting.get(&key) == waiting.as_ref() {
             return waiting.is_some();
@@ -114,7 +117,7 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         }
     }
 
-    /// Notes that a message has got through a dependency.
+    /// Records that a message has passed through a dependency, which wakes `WOKEN_BY_PASS` of the dependency's waiters.
     pub(super) fn passed(&mut self, dependency: DependencyId) {
         if self.lines.contains_key(&dependency) {
             *self.wakes.entry(dependency).or_default() += WOKEN_BY_PASS;
@@ -126,8 +129,8 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         Some((*key, *self.waiting.get(key)?))
     }
 
-    /// Removes and returns the waiters that may be tried now. One that `can_be_tried` refuses, as under a hold, is
-    /// returned too when it comes first, but uses up no probe.
+    /// Removes and returns the waiters that may be tried now. A waiter for which `can_be_tried` is false, such as one
+    /// under a hold, is also returned when it reaches the front, but does not use up a wakeup.
     pub(super) fn take_woken(
         &mut self,
         now: ClusterTime,
@@ -166,7 +169,7 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         woken
     }
 
-    /// The first time at which a timer can have a waiter tried; `None` if the key does not wait.
+    /// Returns the earliest time at which a timer can let this waiter be tried; `None` if the key is not waiting.
     pub(super) fn earliest_try(&self, key: K) -> Option<ClusterTime> {
         let waiting = self.waiting.get(&key)?;
         let probe = self.timers.get(&waiting.waiter.dependency);
@@ -179,7 +182,7 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         self.waiting.range(keys).map(|(key, _)| *key).collect()
     }
 
-    /// The time from which [`Self::take_woken`] has something to do; `None` if nothing waits.
+    /// Returns the next time at which [`Self::take_woken`] has work to do; `None` if nothing waits.
     pub(super) fn next(&self) -> Option<ClusterTime> {
         let at_once = (!self.wakes.is_empty()).then_some(ClusterTime(0));
         [at_once, self.timers.next(), self.woken.next()]

@@ -1,18 +1,18 @@
 //! Reports quarantined interfaces in the node's log and metrics.
 //!
-//! Apply quarantines an interface on every replica but cannot do I/O, so this runs after it, on followers too. It
-//! remembers what it has reported, so that later changes of the interface do not repeat the error.
+//! Apply quarantines an interface on every replica but cannot do I/O, so this code runs after apply, on followers too.
+//! Each quarantine is logged once, so that later changes of the interface do not repeat the error.
 
 use crate::metrics::{Metrics, gauge_of};
 use ordo_core::{Effect, Interface, InterfaceId, State};
 use std::collections::BTreeSet;
 
-/// The interfaces that are quarantined, or are about to be.
+/// The interfaces that have been logged as quarantined, or as about to be quarantined.
 #[derive(Debug, Default)]
 pub(super) struct QuarantineLog(BTreeSet<InterfaceId>);
 
 impl QuarantineLog {
-    /// Looks at all interfaces, after the state was replaced.
+    /// Logs all quarantined interfaces afresh. Called after the state was loaded, or replaced by a snapshot.
     pub(super) fn look(&mut self, state: &State, metrics: &Metrics) {
         self.0.clear();
         for interface in state.interfaces() {
@@ -24,7 +24,7 @@ impl QuarantineLog {
         self.tell(metrics);
     }
 
-    /// Follows what entries changed.
+    /// Logs the quarantines that the applied entries have begun or lifted.
     pub(super) fn follow(&mut self, state: &State, effects: &[Effect], metrics: &Metrics) {
         for effect in effects {
             let Effect::Interface { interface: id } = effect else {
@@ -44,7 +44,7 @@ impl QuarantineLog {
                     }
                 }
                 (None, _) => {
-                    // It is deleted.
+                    // The interface was deleted.
                     self.0.remove(id);
                 }
             }

@@ -1,12 +1,12 @@
-//! Messages that are ready in one stage, served fairly across interfaces.
+//! The messages that are ready in one stage, served fairly across interfaces.
 //!
-//! Deficit round robin: an interface whose turn it is may spend a quantum of bytes, and keeps what it has left for its
-//! next one, so that one loud interface, or one with large messages, can't starve the others. Within an interface the
-//! lowest sequence goes first: the head is what everyone waits for.
+//! Scheduling is by deficit round robin. On its turn, an interface may spend a quantum of bytes, and carries the
+//! remainder over to its next turn. One busy interface, or one with large messages, therefore cannot starve the others.
+//! Within an interface the lowest sequence goes first, because all later messages wait for the head.
 //!
-//! Interfaces with something ready stand in line, and whoever had a turn goes to its end. Their names would give an
-//! order as well, but comparing them means to read each from memory. Workers with a prefix have a line of the
-//! interfaces that they serve, in the same order: those that they do not serve cost them nothing.
+//! Interfaces with ready messages wait in a FIFO queue, the *service order*, and move to the back after each turn.
+//! Ordering them by name would work too, but each comparison would read a name from memory. Each worker prefix has its
+//! own service order with only the interfaces under that prefix, so other interfaces cost those workers nothing.
 
 use super::frames::{ChainedStage, WorkerId};
 use super::memory::release_memory;
@@ -21,14 +21,14 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Bytes an interface may spend in one turn.
+/// Bytes that an interface may spend in one turn of the deficit round robin.
 const QUANTUM: u64 = 64 * 1024;
-/// Cost of any assignment beside its payload, in bytes.
+/// Fixed cost of an assignment, in bytes, which is added to the payload size.
 const COST: u64 = 1_024;
-/// Highest cost of one message, in bytes, so that none waits for many turns.
+/// Cap on the cost of one message, in bytes, so that a large message does not wait for many turns.
 const COST_MAX: u64 = 16 * QUANTUM;
-/// Turns in which no interface could afford a message, before one is assigned all the same: where all messages are
-/// large, the first would otherwise have to wait for everybody's turns.
+/// Number of consecutive turns that assign nothing, after which a message is assigned regardless of cost. Otherwise, if
+/// all messages are large, the first would wait until every interface had had many turns.
 const POOR_TURNS: usize = 64;
 
 const _: () = assert!(COST <= QUANTUM && COST_MAX.div_ceil(QUANTUM) < POOR_TURNS as u64);
@@ -36,17 +36,18 @@ const _: () = assert!(COST <= QUANTUM && COST_MAX.div_ceil(QUANTUM) < POOR_TURNS
 /// Interfaces by name.
 type Names = BTreeMap<Arc<str>, InterfaceId>;
 
-/// Messages that are ready in one stage.
+/// The ready messages of one stage name, in one queue for each interface.
 #[derive(Debug)]
 pub(crate) struct ReadyQueues {
     pub(crate) name: Arc<str>,
     queues: FixedMap<InterfaceId, FairQueue>,
-    /// Interfaces with isolated messages, by name, without those that are paused or suspended in this stage, until they
-    /// resume.
+    /// The interfaces that have isolated messages, by name. Interfaces that are paused, or suspended in this stage, are
+    /// left out until they resume.
     isolated: Names,
-    /// Sequences in all queues; some may be out of date.
+    /// Total number of sequences in all ready sets, including stale ones that have not been dropped yet.
     count: usize,
-    /// Workers connected for this stage, and the line of interfaces that have something ready, likewise.
+    /// The workers connected for this stage, and the interfaces that have ready messages, both grouped by interface
+    /// prefix.
     pub(crate) pools: WorkerPools,
     /// The last chain that was offered with an assignment in this stage.
     pub(super) last_chain: Option<Arc<Vec<ChainedStage>>>,
@@ -63,20 +64,22 @@ pub(crate) enum Cursor {
     After(Arc<str>),
 }
 
+/// The ready messages of one interface in one stage, with the interface's round-robin state.
 #[derive(Debug)]
 struct FairQueue {
     name: Arc<str>,
-    /// Sequences that were ready when they were added: each is checked again when it is taken.
+    /// Sequences that were ready when they were added. They may be stale, so each is checked again when taken.
     ready: SequenceSet,
-    /// The interface's place in line, if it stands there.
+    /// The interface's position in the service order; `None` while not listed there.
     place: Option<u64>,
-    /// Messages that lost a worker before, with that worker where this leader knows it: they are assigned in isolation.
+    /// Messages that have lost a worker and must be assigned in isolation, each with that worker's id if known to this
+    /// leader.
     isolated: BTreeMap<Sequence, Option<WorkerId>>,
     deficit: u64,
     in_turn: bool,
 }
 
-/// Decision about the first message of a queue.
+/// What to do with a queued message. `Assign` carries the message's cost in bytes.
 enum Verdict {
     Assign(u64),
     NotBefore(ClusterTime),
@@ -84,33 +87,33 @@ enum Verdict {
     Drop,
 }
 
-/// What may be assigned of an interface's messages in one stage.
+/// Which of an interface's messages may currently be assigned in one stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assignable {
     /// Every message that is ready.
     All,
-    /// Only the one with which the stage, which is suspended, is tried.
+    /// Only this message, which is the probe of the suspended stage.
     Probe(Sequence),
-    /// Those above a sequence, among which the next probe is sought.
+    /// Only messages above this sequence. Used to search for the next probe.
     After(Sequence),
-    /// None: the interface is paused or quarantined, or the stage is suspended.
+    /// No message: the interface is paused or quarantined, or the stage is suspended.
     Nothing,
 }
 
-/// Context for the decision about a message.
+/// The data needed to decide whether a queued message can be assigned.
 pub(crate) struct Check<'a> {
     pub(crate) state: &'a State,
     pub(crate) now: ClusterTime,
     pub(crate) held: &'a FixedMap<MessageRef, Held>,
 }
 
-/// Result of one pass over what is ready.
+/// The result of taking messages from the ready queues.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     pub(crate) messages: Vec<MessageRef>,
-    /// Messages that have to wait, and until when.
+    /// Messages that were removed because they cannot be assigned yet, each with the time for requeueing.
     pub(crate) delayed: Vec<(ClusterTime, MessageRef)>,
-    /// Entries looked at.
+    /// Number of queue entries examined.
     pub(crate) steps: u64,
 }
 
@@ -134,8 +137,8 @@ impl ReadyQueues {
         }
     }
 
-    /// Adds a worker. With the first one that has its prefix comes a new line, in which interfaces have the places that
-    /// they have in the others. Returns the number of interfaces looked at for that.
+    /// Adds a worker. The first worker with a given prefix creates that prefix's service order, in which interfaces
+    /// keep the positions that they already have. Returns the number of interfaces examined for that.
     pub(crate) fn join(&mut self, state: &State, prefix: &Arc<str>, session: SessionId) -> u64 {
         let queues = &self.queues;
         let mut steps = 0;
@@ -153,7 +156,8 @@ impl ReadyQueues {
         steps
     }
 
-    /// Adds a ready message. Returns true if it may be assigned, and nothing of its interface could be before.
+    /// Adds a ready message. Returns true if this added the interface to the service order, in which case the caller
+    /// must wake the workers.
     pub(crate) fn push(&mut self, interface: &Interface, sequence: Sequence) -> bool {
         let queue = queue_of(&mut self.queues, interface);
         if queue.ready.insert(sequence) {
@@ -164,8 +168,8 @@ impl ReadyQueues {
             && queue.line_up(interface.id, &mut self.pools)
     }
 
-    /// Adds ready messages of a stage that is not suspended. Returns true if they may be assigned, and nothing of their
-    /// interface could be before.
+    /// Adds ready messages of a stage that is not suspended. Returns true if this added the interface to the service
+    /// order, in which case the caller must wake the workers.
     pub(crate) fn push_all(&mut self, interface: &Interface, sequences: Vec<Sequence>) -> bool {
         let queue = queue_of(&mut self.queues, interface);
         for sequence in sequences {
@@ -177,7 +181,7 @@ impl ReadyQueues {
             && queue.line_up(interface.id, &mut self.pools)
     }
 
-    /// Adds an isolated message. A worker that is already known to have lost it stays known.
+    /// Adds an isolated message. If `lost_by` is `None`, a worker that was recorded earlier is kept.
     pub(crate) fn push_isolated(
         &mut self,
         interface: &Interface,
@@ -192,7 +196,8 @@ impl ReadyQueues {
         }
     }
 
-    /// Lists a resumed interface again. Returns true if it has something here.
+    /// Makes a resumed interface's messages assignable again. Returns true if the interface has messages queued in this
+    /// stage.
     pub(crate) fn unpark(&mut self, id: InterfaceId) -> bool {
         let Some(queue) = self.queues.get_mut(&id) else {
             return false;
@@ -206,7 +211,8 @@ impl ReadyQueues {
         true
     }
 
-    /// Takes an interface off the lists until it resumes. Its messages stay where they are.
+    /// Removes a paused or suspended interface from the service order and from `isolated`. The interface's messages
+    /// stay queued.
     pub(crate) fn park(&mut self, id: InterfaceId) {
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.leave_line(&mut self.pools);
@@ -214,7 +220,7 @@ impl ReadyQueues {
         }
     }
 
-    /// Drops an interface's queue: it has nothing left, or the interface no longer has this stage.
+    /// Drops an interface's queue, because the queue is empty or the interface no longer has this stage.
     pub(crate) fn drop_queue(&mut self, id: InterfaceId) {
         self.park(id);
         if let Some(queue) = self.remove(id) {
@@ -228,7 +234,7 @@ impl ReadyQueues {
         queue
     }
 
-    /// Interfaces for which there is memory.
+    /// Returns the allocated capacity of the map of queues.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
         self.queues.capacity()
@@ -238,14 +244,14 @@ impl ReadyQueues {
         self.queues.is_empty()
     }
 
-    /// One worker's fair share of what is ready, between 1 and `most` messages.
+    /// Returns one worker's fair share of the ready messages, between 1 and `most`.
     pub(crate) fn share(&self, most: usize) -> usize {
         self.count
             .div_ceil(self.pools.workers().max(1))
             .clamp(1, most)
     }
 
-    /// Takes up to `max` messages for a worker with this prefix.
+    /// Removes and returns up to `max` ready messages for a worker with this prefix, by deficit round robin.
     pub(crate) fn take(&mut self, check: &Check<'_>, prefix: &str, max: usize) -> Taken {
         let mut taken = Taken::default();
         taken.messages.reserve(max);
@@ -286,15 +292,15 @@ impl ReadyQueues {
             })
     }
 
-    /// An interface of which something may be assigned.
+    /// Looks up an interface and which of its messages may be assigned in this stage. Returns `None` if none may.
     fn open<'a>(&self, check: &Check<'a>, id: InterfaceId) -> Option<(&'a Interface, Assignable)> {
         let interface = check.state.interface(id)?;
         let share = assignable(interface, &self.name);
         (share != Assignable::Nothing).then_some((interface, share))
     }
 
-    /// Serves the turn of the first interface in line, or the rest of it. Where `is_due`, the first message is taken
-    /// whatever it costs.
+    /// Takes messages from the first interface in the service order, until its turn ends or `taken` has `max` messages.
+    /// An interrupted turn continues with the next call. If `is_due`, the first message is taken regardless of cost.
     fn serve(
         &mut self,
         check: &Check<'_>,
@@ -342,7 +348,8 @@ impl ReadyQueues {
         }
     }
 
-    /// The first ready message above `after`, isolated or not, with which a suspended stage can be tried. It stays here.
+    /// Finds the lowest ready or isolated message above `after`, to serve as the probe of a suspended stage. The
+    /// message stays queued.
     pub(crate) fn head(
         &mut self,
         check: &Check<'_>,
@@ -391,8 +398,8 @@ impl ReadyQueues {
         first_in(&self.isolated, prefix, &Cursor::Start).is_some()
     }
 
-    /// The next isolated message of the interfaces with this prefix, after a given interface or sequence. Messages that
-    /// can't be assigned now are dropped on the way.
+    /// Returns the next isolated message after the position `after`, among the interfaces with this prefix. Stale
+    /// entries are dropped on the way.
     pub(crate) fn next_isolated(
         &mut self,
         check: &Check<'_>,
@@ -473,7 +480,7 @@ impl ReadyQueues {
 }
 
 impl FairQueue {
-    /// Puts the interface at the end of the line. Returns false if it stands in it already.
+    /// Adds the interface to the back of the service order. Returns false if the interface is already listed.
     fn line_up(&mut self, id: InterfaceId, pools: &mut WorkerPools) -> bool {
         let stands = self.place.is_some();
         if !stands {
@@ -488,7 +495,7 @@ impl FairQueue {
         }
     }
 
-    /// The first sequence here that may be assigned, if it is still ready.
+    /// Returns the lowest queued sequence that `share` allows. The entry may be stale.
     fn first_ready(&self, share: Assignable) -> Option<Sequence> {
         match share {
             Assignable::All => self.ready.first(),
@@ -498,7 +505,8 @@ impl FairQueue {
         }
     }
 
-    /// The first message that may be assigned, and its cost. Entries that are out of date are dropped on the way.
+    /// Returns the first message that may be assigned, and its cost. Stale entries are dropped on the way, and messages
+    /// that must wait are moved to `taken.delayed`.
     fn next_ready(
         &mut self,
         stage: &str,
@@ -519,7 +527,8 @@ impl FairQueue {
                     };
                     taken.delayed.push((at, message));
                 }
-                // It is among the isolated ones already, since it lost its worker.
+                // An isolated message was already added to `isolated` when it lost its worker, so this entry can be
+                // dropped too.
                 Verdict::Isolated | Verdict::Drop => {}
             }
             self.ready.remove(sequence);
@@ -538,7 +547,7 @@ impl Assignable {
     }
 }
 
-/// What may be assigned of an interface's messages in this stage.
+/// Returns which of an interface's messages may currently be assigned in this stage.
 pub(crate) fn assignable(interface: &Interface, stage: &str) -> Assignable {
     if interface.is_work_stopped() || interface.quarantined().is_some() {
         return Assignable::Nothing;
@@ -569,7 +578,7 @@ fn queue_of<'a>(
     })
 }
 
-/// The first interface from there on whose name begins with `prefix`.
+/// Returns the first interface from `cursor` on whose name begins with `prefix`.
 fn first_in(names: &Names, prefix: &str, cursor: &Cursor) -> Option<(Arc<str>, InterfaceId)> {
     let from = match cursor {
         Cursor::Start => Bound::Included(prefix),
@@ -594,7 +603,8 @@ fn verdict(stage: &str, check: &Check<'_>, interface: &Interface, sequence: Sequ
         return Verdict::Drop;
     }
     if is_overdue(interface, slot, check.now) {
-        // Its failure is being proposed. Should that come to nothing, it is looked at again.
+        // The message is past the deadline, and an expiry is being proposed. Check again later in case that proposal
+        // fails.
         return Verdict::NotBefore(check.now.after_ms(RETRY_MS));
     }
     if slot.not_before > check.now {

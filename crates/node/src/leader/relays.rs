@@ -1,5 +1,7 @@
-//! What the leader and a relay tell each other beside deliveries and answers. A *relay* is a consumer that passes messages
-//! on to a receiver which cannot discard repeats, so it matters what exactly it has begun.
+//! The status updates and reports that the leader and a relay exchange, besides deliveries and answers.
+//!
+//! A *relay* is a consumer that passes messages on to a receiver that cannot discard repeats, so the leader needs to
+//! know exactly which deliveries the relay has begun.
 
 use super::delivery_queue::DeliveryQueue;
 use super::frames::DeliverPush;
@@ -7,7 +9,7 @@ use ordo_core::{ClusterTime, Destination, FeatureLevel, Interface, Status};
 use ordo_wire::awaited::habits_to_proto;
 use ordo_wire::v1::{HoldConfirmation, RelayReport, RelayUpdate};
 
-/// The last update and the last report under one epoch.
+/// The last update sent to a relay and the relay's last report, under the current epoch.
 #[derive(Debug, Default)]
 pub(super) struct Relay {
     update: Option<RelayUpdate>,
@@ -15,7 +17,7 @@ pub(super) struct Relay {
 }
 
 impl DeliveryQueue {
-    /// Sends an update, if the holder is a relay and something has changed.
+    /// Sends the holder a `RelayUpdate`, if the holder is a relay and the contents differ from the last update.
     pub(super) fn update_relay(
         &mut self,
         level: FeatureLevel,
@@ -62,7 +64,7 @@ impl DeliveryQueue {
                 .find(|subscriber| subscriber.key == active.subscription)
         {
             let sent_at_ms = if update.owes_replies { now.0 } else { 0 };
-            // A stream that has ended reports that itself.
+            // A send error can be ignored: a stream that has ended notifies the releaser itself.
             let _ = holder.push.send(DeliverPush::Update(RelayUpdate {
                 sent_at_ms,
                 ..update

@@ -1,8 +1,7 @@
 //! Sends released messages, strictly in order, to the consumer that holds the grant.
 //!
-//! Grants, epochs and checkpoints belong to the state; the releaser only keeps what was sent under the current epoch,
-//! and the consumers that wait. Nothing is sent before its grant is applied, and nothing while the leader can't be sure
-//! that it still leads.
+//! Grants, epochs and checkpoints belong to the replicated state. The releaser keeps only the deliveries in flight and
+//! the waiting consumers. Nothing is sent before the grant is applied, or without a valid quorum lease.
 
 use super::continuations::Continuations;
 use super::deadlines::Deadlines;
@@ -32,14 +31,15 @@ use std::hint::black_box;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Most consumers that may wait for one grant: each look at a queue goes through all of them.
+/// Maximum number of consumers that may subscribe to one destination or prefix. Each check of a queue scans all of
+/// them.
 pub(super) const CONSUMERS_MAX: usize = 256;
-/// Pause before a grant that could not be proposed is tried again.
+/// Backoff before retrying a proposal that begins or ends a grant.
 pub(super) const RETRY: Duration = Duration::from_millis(200);
-/// The most grant holders that one tick checks. All grants of a stream share one heartbeat, so thousands of deadlines
-/// can expire together.
+/// Maximum number of grant holders that one tick checks. All grants of a stream share one heartbeat, so thousands of
+/// deadlines can expire together.
 pub(super) const DUE_AT_ONCE: usize = 500;
-/// Pause before the next tick where more are due.
+/// Minimum delay before the next tick, when more deadlines have already expired.
 const NEXT_TICK: Duration = Duration::from_millis(1);
 
 /// Delivers released messages to consumers, and manages their grants.
@@ -51,20 +51,21 @@ pub(crate) struct Releaser {
     pub(super) positions: PositionChecks,
     pub(super) queues: FixedMap<DestinationKey, DeliveryQueue>,
     pub(super) subscriptions: Subscriptions,
-    /// The last sequence that may have been sent to a destination that has no queue now, if not everything up to there
-    /// was acknowledged.
+    /// For destinations that currently have no queue, the last sequence that may have been sent. An entry is added only
+    /// if that sequence is unacknowledged.
     pub(super) sent: FixedMap<DestinationKey, Sequence>,
     suspended: Deadlines<ClusterTime, DestinationKey>,
     holds: Holds,
     pub(super) continuations: Continuations,
     pub(super) replies: ReplyIndex,
-    /// When to check each grant's holder for silence, or to retry a proposal. Once a check finds the holder connected
-    /// and granted, the entry is dropped, and `subscriptions` keeps one deadline for the holder's whole stream.
+    /// When to check each grant's holder for a heartbeat timeout, or to retry a proposal. Once a check finds the holder
+    /// connected and granted, the entry is dropped, and `subscriptions` keeps one deadline for the holder's whole
+    /// stream.
     pub(super) deadlines: Deadlines<Instant, DestinationKey>,
     /// Queues that may have something to send.
     pub(super) changed: Vec<DestinationKey>,
     pub(super) proposals: Vec<(Vec<Command>, Tag)>,
-    /// Messages and skip markers acknowledged since they were last taken.
+    /// Numbers of (messages, skip markers) acknowledged since the last call of `take_acknowledged`, for the metrics.
     pub(super) acknowledged: (u64, u64),
 }
 
@@ -72,8 +73,8 @@ impl Releaser {
     /// Creates a new leader's releaser. Each grant's holder has `SILENCE_MAX` from now to reconnect.
     ///
     /// What the previous leader sent is not replicated, so the new one assumes that every released message may have
-    /// been sent. For example, with checkpoint 4 and watermark 9, it treats 5 to 9 as possibly sent if the destination
-    /// has ever been granted.
+    /// been sent. For example, with checkpoint 4 and watermark 9, 5 to 9 count as possibly sent if the destination has
+    /// ever been granted.
     pub(crate) fn new(state: &State, now: Now) -> Self {
         let mut releaser = Self {
             prefixes: Prefixes::new(state, now.instant),
@@ -110,10 +111,10 @@ impl Releaser {
                     if interface.sends_to(destination, now.cluster)
                         && interface.destination_waiter(destination).is_none()
                     {
-                        // The previous leader may have sent everything that is sendable under this epoch.
+                        // The previous leader may have sent every sendable message under this epoch.
                         queue.last_sent = (destination.epoch, interface.sendable_through(number));
                     }
-                    // The head may be in flight even if nothing can be sent now. It may have been sent before an
+                    // The head may be in flight even if nothing can be sent now. The head may have been sent before an
                     // operator hold began, or the suspension may already have ended by the previous leader's clock.
                     if destination.checkpoint < interface.watermark
                         && !destination.is_held()
@@ -150,9 +151,10 @@ impl Releaser {
         })
     }
 
-    // ----- what the state did -----
+    // ----- effects of applied entries -----
 
-    /// Notes that the watermark moved, or that what it waits for changed.
+    /// Handles `Effect::Released`: an interface's watermark has moved, or the reason why its first unreleased message
+    /// waits has changed.
     pub(crate) fn released(&mut self, state: &State, id: InterfaceId, now: Now) {
         self.holds.follow(state, (id, Period::Message));
         let Some(interface) = state.interface(id) else {
@@ -172,7 +174,7 @@ impl Releaser {
         }
     }
 
-    /// Notes that a queue, if there is one, may have something to send.
+    /// Marks a destination's queue, if there is one, as possibly having something to send.
     pub(super) fn note_change(&mut self, key: DestinationKey) {
         if let Some(queue) = self.queues.get_mut(&key) {
             queue.list(&mut self.changed);
@@ -180,7 +182,7 @@ impl Releaser {
     }
 
     /// Prefetches these queues into the CPU cache before the caller handles them one by one, so that the cache misses
-    /// overlap. `State::read_ahead` does the same for interfaces.
+    /// overlap. The state has a similar method for interfaces.
     pub(crate) fn read_ahead(&self, keys: impl Iterator<Item = DestinationKey>) {
         let queues = keys.filter_map(|key| self.queues.get(&key));
         black_box(queues.fold(0, |read, queue| read ^ queue.read_ahead()));
@@ -197,7 +199,7 @@ impl Releaser {
         self.holds.follow(state, (interface, Period::Order(order)));
     }
 
-    /// Follows a change of a destination's grant, epoch, checkpoint or suspension.
+    /// Handles a change of a destination's grant, epoch, checkpoint or suspension.
     pub(crate) fn destination(&mut self, state: &State, key: DestinationKey, now: Now) {
         let place = (key.interface, Period::Delivery(key.destination));
         self.holds.follow(state, place);
@@ -212,8 +214,8 @@ impl Releaser {
             return self.follow_vacancy(key, found, now);
         };
         match found {
-            // This is the fast path for an acknowledgment. The grant is unchanged and its holder is already being
-            // watched for silence, so `settle` is not needed.
+            // This is the fast path for an acknowledgment. The grant is unchanged and the holder's heartbeat is already
+            // being watched, so `reconcile` is not needed.
             Some((interface, destination)) if queue.goes_on(interface, destination) => {
                 queue.count(destination, &mut self.acknowledged, now.instant);
                 queue.update_relay(state.level(), interface, destination, now.cluster);
@@ -226,8 +228,8 @@ impl Releaser {
     }
 
     /// Sets or clears the timer for the end of a destination's suspension. The timer runs even without a consumer,
-    /// because it keeps cluster time advancing in the log (see `is_waiting`). A returning consumer or a later leader
-    /// then sees that the time has passed. A hold or a quarantine has no end time, and gets no timer.
+    /// because it keeps cluster time advancing in the log (see `needs_cluster_time`). A returning consumer or a later
+    /// leader then sees that the time has passed. A hold or a quarantine has no end time, and gets no timer.
     fn follow_suspension(&mut self, state: &State, key: DestinationKey, now: Now) {
         let waits = find(state, key).filter(|(interface, destination)| {
             destination.suspended_until > now.cluster
@@ -240,7 +242,7 @@ impl Releaser {
         }
     }
 
-    // ----- what consumers do -----
+    // ----- consumer events -----
 
     /// Adds a consumer's subscription.
     pub(crate) fn subscribe(&mut self, state: &State, event: SubscribeEvent, now: Now) {
@@ -262,11 +264,11 @@ impl Releaser {
         let may_idle = subscriber.idle_after.is_some();
         let queue = self.queue(interface, key, now);
         if queue.given_back == Some(subscriber.consumer) {
-            // The consumer wants the grant again: should its stream break, it is waited for like any other.
+            // The consumer wants the grant again, and so gets the usual time to reconnect if the stream breaks.
             queue.given_back = None;
         }
         match queue.of_consumer(subscriber.consumer) {
-            // The same consumer on a newer stream takes the place of the older one.
+            // The same consumer has reconnected: the new subscription takes the old one's place in the queue.
             Some(at) => {
                 if let Some(old) = queue.remove(at) {
                     queue
@@ -288,7 +290,8 @@ impl Releaser {
         if may_idle {
             self.watch_idleness(state, key, now);
         }
-        // It may have to stand by, although it alone knows what the receiver got before a restore.
+        // Record a position from before a restore right away. This consumer may stay a standby, yet be the only one
+        // that knows what the receiver got.
         if let Some(command) =
             position.and_then(|position| earlier_position(state, key, position, now))
         {
@@ -303,7 +306,7 @@ impl Releaser {
         self.settle(state, key, now);
     }
 
-    /// Ends a subscription, and gives its grant back or its place in the queue up.
+    /// Ends a subscription at once, giving up any grant, prefix or place in the queue.
     pub(crate) fn unsubscribe(&mut self, state: &State, subscription: SubscriptionKey, now: Now) {
         if let Some(gone) = self.prefixes.give_back(subscription, now.instant) {
             return gone.end(Reason::Unspecified, "given back");
@@ -317,8 +320,8 @@ impl Releaser {
         let holder = find(state, key).and_then(|(_, destination)| destination.holder.as_ref());
         let holder = holder.map(|holder| holder.consumer);
         if let Some(gone) = queue.at(subscription).and_then(|at| queue.remove(at)) {
-            // A standby consumer has no grant to give back. It must not overwrite `given_back`, which may record that
-            // the holder has left.
+            // A standby consumer has no grant to give back. Such a consumer must not overwrite `given_back_by`, which
+            // may record that the holder has left.
             if gone.phase != GrantPhase::Waiting || holder == Some(gone.consumer) {
                 queue.given_back = Some(gone.consumer);
             }
@@ -327,8 +330,8 @@ impl Releaser {
         self.settle(state, key, now);
     }
 
-    /// Handles the end of a consumer's stream: its grants stay for as long as it may be silent, so that it can come
-    /// back.
+    /// Handles the end of a consumer's stream. The consumer keeps its grants until the heartbeat timeout, to allow for
+    /// a reconnect.
     pub(crate) fn leave(&mut self, state: &State, session: SessionId, numbers: &[u32], now: Now) {
         self.positions.forget(session);
         for number in numbers.iter().copied() {
@@ -354,7 +357,7 @@ impl Releaser {
         }
     }
 
-    /// Handles the result of a proposal: a grant, its end, or the end of a hold.
+    /// Handles the result of any proposal that the releaser made. `tag` says what was proposed.
     pub(crate) fn proposed(&mut self, state: &State, tag: &Tag, result: &Proposed, now: Now) {
         let (key, subscription) = match tag {
             Tag::Grant(key, subscription) => (*key, Some(*subscription)),
@@ -412,19 +415,19 @@ impl Releaser {
         }
     }
 
-    /// Messages and skip markers acknowledged since the last call.
+    /// Returns the numbers of (messages, skip markers) acknowledged since the last call.
     pub(crate) fn take_acknowledged(&mut self) -> (u64, u64) {
         std::mem::take(&mut self.acknowledged)
     }
 
-    /// Takes what is to be proposed.
+    /// Takes the proposals that have been collected since the last call.
     pub(crate) fn take_proposals(&mut self) -> Vec<(Vec<Command>, Tag)> {
         std::mem::take(&mut self.proposals)
     }
 
     // ----- time and sending -----
 
-    /// Looks at silent holders, and at suspensions and holds that are over.
+    /// Handles expired timers: holds, continuations, suspensions, and the heartbeat timeouts of grant holders.
     pub(crate) fn tick(&mut self, state: &State, now: Now) {
         self.proposals.extend(self.holds.tick(state, now.cluster));
         self.proposals
@@ -448,8 +451,8 @@ impl Releaser {
         }
     }
 
-    /// Returns the stream of the grant's holder, if the holder is subscribed, is not silent, and does not wait for a
-    /// new grant to be proposed.
+    /// Returns the stream of the grant's holder, if the holder is subscribed, has a recent heartbeat, and is not
+    /// waiting for a new grant to be proposed.
     fn served_on(&self, state: &State, key: DestinationKey, now: Now) -> Option<SessionId> {
         let holder = find(state, key)?.1.holder.as_ref()?;
         let queue = self.queues.get(&key)?;
@@ -458,7 +461,8 @@ impl Releaser {
         (is_heard && subscriber.phase != GrantPhase::Waiting).then_some(subscriber.key.session)
     }
 
-    /// Sends what fits, in the queues that changed. Without a valid quorum lease nothing is sent.
+    /// Handles due prefixes, offers and position checks, and then sends deliveries from the changed queues as far as
+    /// credits allow. Without a valid quorum lease, no delivery is sent.
     pub(crate) fn pump(&mut self, state: &State, now: Now, has_quorum: bool) {
         self.settle_prefixes(state, now.instant);
         self.review_offers(state, now);
@@ -489,7 +493,8 @@ impl Releaser {
         }
     }
 
-    /// The next time at which there is work to do even if nothing else happens, by either clock.
+    /// Returns the next deadline in monotonic time and the next in cluster time. The releaser must run by then even if
+    /// no event arrives.
     pub(crate) fn next(&self, now: Now) -> (Option<Instant>, Option<ClusterTime>) {
         let held_back = (!self.changed.is_empty()).then(|| now.instant + QUORUM_RECHECK);
         let streams = self.subscriptions.next(now.instant);
@@ -520,7 +525,7 @@ impl Releaser {
         !self.suspended.is_empty() || self.holds.next().is_some() || self.probes.next().is_some()
     }
 
-    /// Follows a changed configuration, or the end of an interface.
+    /// Updates the releaser after an interface was created, reconfigured, quarantined or deleted.
     pub(crate) fn interface(&mut self, state: &State, id: InterfaceId, now: Now) {
         self.holds.follow(state, (id, Period::Message));
         self.continuations.repair_checks.remove(&id);
@@ -540,7 +545,7 @@ impl Releaser {
                 self.sent.remove(&key);
                 self.offers.doubted.remove(&key);
             }
-            // The number may stand for another destination now.
+            // The change may have given this number to another destination.
             self.replies.forget(key);
             self.offers.forget(key);
             self.destination(state, key, now);
@@ -585,7 +590,7 @@ pub(super) fn find(state: &State, key: DestinationKey) -> Option<(&Interface, &D
     Some((interface, interface.destination(key.destination)?))
 }
 
-/// The delivery queue that a subscription is for.
+/// Looks up the interface and destination that a subscription names, or returns the reason and text of the refusal.
 fn queue_key_of<'a>(
     state: &'a State,
     event: &SubscribeEvent,

@@ -1,5 +1,5 @@
-//! Finds awaited replies by their ids, across all destinations. It is derived from the state, and may keep some that are
-//! no longer awaited.
+//! An index that finds the messages awaiting a given reply, across all destinations. The index is derived from the
+//! state, and may contain stale entries for replies that are no longer awaited.
 
 use crate::fixed_map::FixedMap;
 use crate::ids::DestinationKey;
@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use uuid::Uuid;
 
-/// The hash of an id, whether the commit was addressed, and the hash of the sender.
+/// The lookup key of a reply: (hash of the message's id, whether the HL7 commit was addressed to the sender, hash of
+/// the sender).
 type Term = (u64, bool, u32);
 
 #[derive(Debug, Default)]
 pub(super) struct ReplyIndex {
     by_term: BTreeSet<(Term, DestinationKey, Sequence)>,
-    /// The same entries, in the order of their sequences.
+    /// The entries of `by_term`, grouped by destination and sorted by sequence.
     by_destination: FixedMap<DestinationKey, Vec<(Sequence, Term)>>,
 }
 
@@ -23,7 +24,8 @@ fn term_of(key: ReplyKey) -> Term {
 }
 
 impl ReplyIndex {
-    /// Follows a change of what a destination awaits.
+    /// Indexes the replies that a destination has begun to await. Rebuilds the destination's entries if more than half
+    /// of them are stale.
     pub(super) fn follow(&mut self, key: DestinationKey, awaited: Option<&AwaitedReplies>) {
         let live = awaited.map_or(0, |awaited| {
             awaited.requested.len() + awaited.optional.len()

@@ -1,8 +1,8 @@
-//! Forgets finished messages, and their records, once their retention time is over.
+//! Deletes finished messages and their records once their retention time is over.
 //!
-//! The state keeps in memory, by the hour, when that is: nothing is read, and where nothing is due nothing is proposed.
-//! What is due is forgotten in small proposals, one after the other, so that work with a deadline gets its turn in
-//! between.
+//! The state keeps the expiry times in memory, by the hour, so a sweep reads nothing from the store and proposes
+//! nothing unless something has expired. Expired messages are deleted in small consecutive proposals, so that
+//! time-critical commands can run in between.
 
 mod stored_ids;
 
@@ -15,14 +15,14 @@ use std::time::Duration;
 use stored_ids::IdSweeper;
 use tokio_util::sync::CancellationToken;
 
-/// Delay before a new leader's first look.
+/// Delay before the first sweep, and before another try if a sweep failed or this node was not the leader.
 const FIRST: Duration = Duration::from_secs(5);
-/// Interfaces looked at in one query to the machine.
+/// Maximum number of interfaces examined in one query on the machine thread.
 const INTERFACES: usize = 500;
-/// Interfaces in one proposal: for each, some thousand messages are forgotten at most.
+/// Maximum number of interfaces in one proposal. Each command deletes at most a few thousand messages.
 const AT_ONCE: usize = 8;
 
-/// Looks now and then for expired messages while this node leads, until `stop` is cancelled.
+/// Periodically deletes expired ids and messages while this node is the leader, until `stop` is canceled.
 pub async fn forget_old_records(
     proposer: Proposer,
     machine: MachineHandle<Event>,
@@ -47,14 +47,14 @@ pub async fn forget_old_records(
             () = stop.cancelled() => return,
             swept = async { ids.sweep(&proposer, &machine).await?; sweep(&proposer, &machine).await } => match swept {
                 Ok(()) => wait = retention_interval(),
-                // Another node leads, or none: the next leader looks.
+                // This node is probably no longer the leader. The next leader will sweep.
                 Err(error) => tracing::debug!(%error, "expired records were not deleted; this will be retried"),
             }
         }
     }
 }
 
-/// Forgets everything that has expired.
+/// Proposes the deletion of all expired messages, on all interfaces.
 async fn sweep(proposer: &Proposer, machine: &MachineHandle<Event>) -> Result<(), ProposeError> {
     let now = proposer.clock().now();
     let mut after = String::new();
@@ -67,7 +67,7 @@ async fn sweep(proposer: &Proposer, machine: &MachineHandle<Event>) -> Result<()
             proposer.propose(commands.collect()).await?;
         }
         match chunk.last {
-            // One command forgets a part of what has expired; the rest is found again.
+            // A command deletes only part of an interface's expired messages, so examine the same interfaces again.
             Some(_) if !chunk.commands.is_empty() => {}
             Some(last) => after = last,
             None => return Ok(()),
@@ -75,14 +75,14 @@ async fn sweep(proposer: &Proposer, machine: &MachineHandle<Event>) -> Result<()
     }
 }
 
-/// Expired messages of some interfaces.
+/// The commands that delete the expired messages of one batch of interfaces.
 struct Chunk {
     commands: Vec<ForgetFinished>,
-    /// Name of the last interface looked at; `None` when none was left.
+    /// Name of the last interface examined; `None` if no interface was left.
     last: Option<String>,
 }
 
-/// Looks at the next interfaces by name.
+/// Finds expired messages in the next batch of interfaces whose names sort after `after`.
 fn chunk(state: &State, after: &str, now: ClusterTime) -> Chunk {
     let mut chunk = Chunk {
         commands: Vec::new(),

@@ -1,8 +1,8 @@
-//! Gives a message's next try to another worker than the one on which it has failed.
+//! Sends a message's retry to a different worker than the one on which the message failed.
 //!
-//! A broken worker fails fast, so it is nearly always the one with capacity, and would use up all attempts of a message.
-//! A retry that comes to its last worker again is therefore set aside for another one, which gets it before anything
-//! else. If that one has no capacity for long, any worker may have the message.
+//! A broken worker fails fast, so it is nearly always the one with capacity, and would use up all attempts of a
+//! message. A retry that is about to go to the same worker again is therefore set aside for another worker, which gets
+//! it before any other work. If that worker has no capacity for too long, any worker may get the message.
 
 use super::dispatcher::{Dispatcher, staged};
 use super::frames::WorkerId;
@@ -15,17 +15,18 @@ use crate::log_throttle::LogThrottle;
 use ordo_core::{ClusterTime, State, Status};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Time for which a retry waits for the other worker, in milliseconds.
+/// How long a retry that was set aside waits for the chosen worker, in milliseconds.
 pub(super) const SET_ASIDE_MS: u64 = 30_000;
-/// Most messages whose last worker is remembered. Those that are canceled stay until this is reached.
+/// Maximum number of failed messages whose last worker is remembered. Entries of canceled messages stay until this
+/// limit is reached and the map is cleared.
 const REMEMBERED_MAX: usize = 100_000;
-/// Workers that are compared for one retry.
+/// Maximum number of alternative workers that are compared for one retry.
 const CANDIDATES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Retries {
     failed_on: FixedMap<MessageRef, WorkerId>,
-    /// For each worker and queue of a stage, the retries that wait for it, and until when.
+    /// The retries that are set aside for each (worker, queue index), each with the deadline of its wait.
     set_aside: BTreeMap<(SessionId, usize), VecDeque<(MessageRef, ClusterTime)>>,
     full_log: LogThrottle,
 }
@@ -43,7 +44,7 @@ impl Retries {
         self.failed_on.insert(message, worker);
     }
 
-    /// The time at which the first retry stops waiting for its worker.
+    /// Returns the earliest deadline of a retry that is set aside for a worker.
     pub(super) fn next(&self) -> Option<ClusterTime> {
         self.set_aside
             .values()
@@ -54,7 +55,8 @@ impl Retries {
 }
 
 impl Dispatcher {
-    /// Removes from `messages`, which a worker is about to get, those that have failed on it and can go to another.
+    /// Removes from `messages`, which the worker on `session` is about to get, those that last failed on that worker,
+    /// and sets them aside for other workers. A message stays if there is no other worker.
     pub(super) fn divert_retries(
         &mut self,
         state: &State,
@@ -91,7 +93,8 @@ impl Dispatcher {
         let pools = self.queues[queue]
             .pools
             .serving(&state.interface(message.interface)?.name);
-        // The search begins at the failed worker, so that a message does not go back and forth between two of many.
+        // The search begins at the failed worker, so that with many workers a message does not bounce between the same
+        // two.
         let sessions = pools.flat_map(|(_, pool)| {
             pool.workers
                 .range(failed..)
@@ -117,7 +120,8 @@ impl Dispatcher {
             .map(|(session, _)| session)
     }
 
-    /// Assigns the retries whose workers have capacity, and queues those again that have waited in vain.
+    /// Assigns the retries that were set aside for workers that now have capacity. Requeues the retries whose wait has
+    /// timed out, or whose worker is no longer available.
     pub(super) fn assign_retries(&mut self, state: &State, now: Now) {
         let mut set_aside = std::mem::take(&mut self.retries.set_aside);
         set_aside.retain(|&(session, queue), waiting| {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-/// A queue of keys that take turns. Each is in it at most once, and can be removed from anywhere.
+/// A FIFO queue of keys that take turns. Each key is queued at most once, and can be removed from any position.
 #[derive(Debug)]
 pub(crate) struct RoundRobin<T> {
     by_turn: BTreeMap<u64, T>,

@@ -10,11 +10,11 @@ use std::collections::btree_map::Entry;
 /// A set of sequences of one interface.
 #[derive(Debug, Default)]
 pub(crate) struct SequenceSet {
-    /// The lowest word, a bit for each of its sequences; 0 only if the set is empty.
+    /// The lowest 64-bit word of the bitmap, with one bit for each sequence. This word is 0 only if the set is empty.
     lowest: u64,
-    /// Its number: that of its first sequence divided by 64.
+    /// The index of the word in `lowest`: the word's first sequence divided by 64.
     number: u64,
-    /// The other words by their numbers. None is 0.
+    /// The other words of the bitmap, by index. Words that are 0 are not stored.
     others: BTreeMap<u64, u64>,
     len: usize,
 }
@@ -28,7 +28,7 @@ impl SequenceSet {
         self.len == 0
     }
 
-    /// Returns true if the sequence is new.
+    /// Adds a sequence. Returns true if the sequence was not in the set yet.
     pub(crate) fn insert(&mut self, sequence: Sequence) -> bool {
         let (number, bit) = place_of(sequence);
         if self.is_empty() {
@@ -110,7 +110,7 @@ impl SequenceSet {
     }
 }
 
-/// The number of a sequence's word, and its bit there.
+/// Returns the index of the word that holds a sequence, and the sequence's bit mask in that word.
 const fn place_of(sequence: Sequence) -> (u64, u64) {
     (sequence.0 / 64, 1 << (sequence.0 % 64))
 }

@@ -1,23 +1,23 @@
-//! The line in which interfaces with ready messages wait for their turn.
+//! The FIFO queue in which interfaces with ready messages wait for their turn.
 //!
-//! An interface joins at the end and nearly always leaves from the front, once for each stage of each message, so the
-//! line is a list instead of a tree. One that leaves from the middle is only crossed out, until those before it are
-//! gone or half of all are crossed out.
+//! An interface joins at the back and nearly always leaves from the front, once for each stage of each message, so the
+//! queue is a deque instead of a tree. Removing an interface from the middle leaves a tombstone, which is dropped when
+//! it reaches the front or when more than half of the entries are tombstones.
 
 use super::memory::KEPT;
 use ordo_core::InterfaceId;
 use std::collections::VecDeque;
 
-/// Interfaces with something ready, by their places in line.
+/// A queue of the interfaces that have ready messages, sorted by position. An entry with `None` is a tombstone.
 #[derive(Debug, Default)]
 pub(super) struct ServiceOrder {
     places: VecDeque<(u64, Option<InterfaceId>)>,
-    /// Number of places that are crossed out; the first one never is.
+    /// Number of tombstones in `places`. The first entry is never a tombstone.
     crossed_out: usize,
 }
 
 impl ServiceOrder {
-    /// The interfaces that have these places, in any order.
+    /// Builds the queue from (position, interface) pairs, which may be unsorted.
     pub(super) fn of(mut places: Vec<(u64, InterfaceId)>) -> Self {
         places.sort_unstable();
         let places = places.into_iter().map(|(place, id)| (place, Some(id)));
@@ -32,12 +32,12 @@ impl ServiceOrder {
         self.places.iter().filter_map(|(_, id)| *id)
     }
 
-    /// Adds an interface. Its place must be behind all others.
+    /// Adds an interface at the back. `place` must be greater than the position of every other entry.
     pub(super) fn push(&mut self, place: u64, id: InterfaceId) {
         self.places.push_back((place, Some(id)));
     }
 
-    /// Removes the interface with this place.
+    /// Removes the interface whose position is `place`.
     pub(super) fn remove(&mut self, place: u64) {
         let first = self.places.front().map(|(first, _)| *first);
         let at = if first == Some(place) {

@@ -1,7 +1,8 @@
-//! Records when each stage needs attention: for the next probe of an outage, or for a deferred message's deadline.
+//! Records when each stage must be checked: for the next probe of an outage, or for a deferred message's deadline.
 //!
-//! Deadlines count on their stage's clock, which stops during a pause or an outage. They are kept in that time, and
-//! only the stage has a timer in cluster time, so stopping the clock rewrites none of them.
+//! Deadlines are measured on the stage's own clock, which stops during a pause or an outage. They are stored in that
+//! clock's time, and only the stage has a timer in cluster time, so stopping the clock changes none of the stored
+//! deadlines.
 
 use super::deadlines::Deadlines;
 use super::now::Now;
@@ -9,37 +10,41 @@ use crate::ids::MessageRef;
 use ordo_core::{ClusterTime, Command, Interface, InterfaceId, Sequence, Slot, StageNumber, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time after which a probe or an expiry is proposed again if nothing came of it, in milliseconds.
+/// Time after which a probe or an expiry is proposed again if the first proposal had no effect, in milliseconds.
 pub(super) const RETRY_MS: u64 = 1_000;
-/// Most commands on their way at once.
+/// Maximum number of probe and expiry commands in flight.
 pub(super) const PROPOSALS_AT_ONCE: usize = 512;
 
 /// A stage of an interface.
 pub(super) type StageKey = (InterfaceId, StageNumber);
 
-/// When to look at stages, and what was found to propose.
+/// The timers for probes and deferral deadlines of all stages, and the resulting commands that are still to be
+/// proposed.
 #[derive(Debug, Default)]
 pub(super) struct StageTimers {
-    /// The next look at each stage that is suspended or has deadlines.
+    /// When to next check each stage that is suspended or has deferred messages with deadlines.
     pub(super) due: Deadlines<ClusterTime, StageKey>,
-    /// Deadlines of the messages that no worker holds, in milliseconds by the stage's clock.
+    /// For each stage, the deadlines of the unassigned deferred messages, in milliseconds on the stage's clock.
     pub(super) deadlines: BTreeMap<StageKey, BTreeSet<(u64, Sequence)>>,
-    /// The last probe of each stage that this leader has seen.
+    /// The sequence of each stage's latest probe under this leader. The search for the next probe starts after that
+    /// sequence.
     pub(super) probed: BTreeMap<StageKey, Sequence>,
-    /// The last wait from which each stage was woken.
+    /// For each stage, the turn of the last wakeup from the dependency's wait queue. The stage does not wait again in
+    /// that turn.
     pub(super) woken: BTreeMap<StageKey, Turn>,
     pub(super) commands: Vec<Command>,
-    /// True while the last commands are on their way.
+    /// True while a proposal of stage commands is in flight.
     pub(super) proposing: bool,
 }
 
 impl StageTimers {
-    /// True while a period runs that outlives this leader.
+    /// Returns true while a stage timer is set. The leader must then keep recording cluster time in the log, so that
+    /// its successor does not repeat the wait.
     pub(super) fn is_waiting(&self) -> bool {
         !self.due.is_empty()
     }
 
-    /// The time of the next look.
+    /// Returns when to check the next stage; `None` while a proposal is in flight.
     pub(super) fn next(&self) -> Option<ClusterTime> {
         if self.proposing {
             None
@@ -48,12 +53,14 @@ impl StageTimers {
         }
     }
 
-    /// True if [`Self::wait`] would note something about a message.
+    /// Returns true if [`Self::wait`] would set a timer for this message, because the message has a deadline or its
+    /// stage is suspended.
     pub(super) fn concern(interface: &Interface, slot: &Slot) -> bool {
         deadline_ms(slot).is_some() || interface.outage(slot.stage).is_some()
     }
 
-    /// Notes that no worker holds a message: the stage is looked at when its deadline passes, or when a probe is wanted.
+    /// Records that a message is waiting for a worker, and schedules a check of its stage for the message's deadline or
+    /// the next probe.
     pub(super) fn wait(
         &mut self,
         interface: &Interface,
@@ -74,7 +81,7 @@ impl StageTimers {
         }
     }
 
-    /// Forgets the deadline of a message that a worker holds.
+    /// Removes a message's deadline, which is not enforced while the message is assigned to a worker.
     pub(super) fn assigned(&mut self, message: MessageRef, slot: &Slot) {
         let Some(deadline_ms) = deadline_ms(slot) else {
             return;
@@ -82,12 +89,13 @@ impl StageTimers {
         let key = (message.interface, slot.stage);
         if let Some(deadlines) = self.deadlines.get_mut(&key) {
             deadlines.remove(&(deadline_ms, message.sequence));
-            // Its time is not waited for any more, and those behind it may have been cancelled.
+            // Recompute the stage's timer now. The timer may have been set for this deadline, and the messages with
+            // later deadlines may have been canceled.
             self.due.set_earlier(key, ClusterTime(0));
         }
     }
 
-    /// Forgets a stage whose interface is not worked on any more.
+    /// Removes all timers of a stage whose interface was deleted or quarantined.
     pub(super) fn forget(&mut self, key: StageKey) {
         self.due.clear(key);
         self.probed.remove(&key);
@@ -95,7 +103,7 @@ impl StageTimers {
         self.deadlines.remove(&key);
     }
 
-    /// True if nothing more is to be proposed for now.
+    /// Returns true if no more commands may be collected, because a proposal is in flight or the batch is full.
     pub(super) fn is_full(&self) -> bool {
         self.proposing || self.commands.len() >= PROPOSALS_AT_ONCE
     }
@@ -107,8 +115,8 @@ pub(super) fn is_overdue(interface: &Interface, slot: &Slot, now: ClusterTime) -
         .is_some_and(|deadline_ms| deadline_ms <= interface.stage_time_ms(slot.stage, now))
 }
 
-/// A message's deadline, in milliseconds by its stage's clock, if it was deferred there. It stands still while the
-/// message waits for the circuit breaker.
+/// Returns a deferred message's deadline, in milliseconds on the stage's clock. Returns `None` if there is none, or
+/// while the message waits for the circuit breaker, which pauses the deadline.
 pub(super) fn deadline_ms(slot: &Slot) -> Option<u64> {
     let deadline_ms = slot.details.as_deref()?.deadline_ms?;
     slot.current_waiter().is_none().then_some(deadline_ms)

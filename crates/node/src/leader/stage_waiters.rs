@@ -1,4 +1,4 @@
-//! Keeps excused messages and suspended stages from being tried until their dependency's line wakes them.
+//! Holds back excused messages and suspended stages until their dependency's wait queue (see `probes.rs`) wakes them.
 
 use super::dispatcher::{Dispatcher, staged};
 use super::now::Now;
@@ -8,7 +8,7 @@ use crate::ids::MessageRef;
 use ordo_core::limits::PROBE_MS;
 use ordo_core::{Interface, InterfaceId, Sequence, Slot, StageNumber, State};
 
-/// What can wait for the dependency of a stage.
+/// An item in the wait queue of a stage's dependency: an excused message, or a suspended stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum StageWaiter {
     Message(MessageRef),
@@ -16,7 +16,7 @@ pub(super) enum StageWaiter {
 }
 
 impl Dispatcher {
-    /// Returns true if a message waits, and puts it in line.
+    /// Returns true if a message must wait for its stage's dependency. Updates the dependency's wait queue accordingly.
     #[inline]
     pub(super) fn message_waits(
         &mut self,
@@ -37,7 +37,8 @@ impl Dispatcher {
         self.probes.follow(StageWaiter::Message(message), waiting)
     }
 
-    /// Returns true if a suspended stage waits and has not been woken, and puts it in line.
+    /// Returns true if a suspended stage must wait for its dependency and has not been woken yet. Updates the
+    /// dependency's wait queue accordingly.
     pub(super) fn stage_waits(&mut self, interface: &Interface, stage: StageNumber) -> bool {
         let key = (interface.id, stage);
         let woken = self.stage_timers.woken.get(&key);
@@ -54,7 +55,8 @@ impl Dispatcher {
         self.probes.follow(StageWaiter::Stage(key), waiting)
     }
 
-    /// Queues an interface's messages that no longer wait, because its breaker was turned off or bypassed.
+    /// Requeues an interface's excused messages that no longer have to wait, because the circuit breaker was turned off
+    /// or bypassed.
     pub(super) fn review_waiters(&mut self, state: &State, interface: InterfaceId, now: Now) {
         let key = |sequence| {
             StageWaiter::Message(MessageRef {
@@ -72,7 +74,7 @@ impl Dispatcher {
         }
     }
 
-    /// Queues the messages, and probes the stages, whose turn has come.
+    /// Handles the waiters that their wait queues have woken: queues the messages, and schedules probes for the stages.
     pub(super) fn wake_waiters(&mut self, state: &State, now: Now) {
         for waiter in self
             .probes

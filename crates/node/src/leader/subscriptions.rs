@@ -1,7 +1,7 @@
-//! The subscriptions of each consumer stream, and the watch for its silence.
+//! Tracks the subscriptions of each consumer stream, and detects streams whose heartbeats have stopped.
 //!
-//! One heartbeat speaks for all grants of a stream. So a stream has one deadline for them, and their queues are visited
-//! only when it has passed.
+//! One heartbeat covers all grants of a stream. Each stream therefore has a single deadline, and its delivery queues
+//! are visited only when that deadline has passed.
 
 use super::deadlines::Deadlines;
 use super::frames::LastSeen;
@@ -11,20 +11,20 @@ use ordo_wire::lease::SILENCE_MAX;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Most streams that one call looks at.
+/// Maximum number of streams that one call of `pop_silent` checks.
 const STREAMS_AT_ONCE: usize = 500;
 
-/// The delivery queue of each subscription.
+/// Maps each subscription to its delivery queue, grouped by consumer stream.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     streams: FixedMap<SessionId, Stream>,
-    /// When each watched stream will be silent, unless it has been seen again.
+    /// When each watched stream times out, unless a heartbeat has arrived since the deadline was set.
     deadlines: Deadlines<Instant, SessionId>,
-    /// Queues that a silent stream subscribes to.
+    /// The delivery queues of a timed-out stream that `pop_silent` has yet to return.
     silent: Vec<DestinationKey>,
 }
 
-/// A stream with at least one subscription.
+/// A consumer stream with at least one subscription. `queues` is keyed by subscription number.
 #[derive(Debug)]
 struct Stream {
     last_seen: Arc<LastSeen>,
@@ -80,7 +80,8 @@ impl Subscriptions {
         queue
     }
 
-    /// Has [`Self::pop_silent`] return the queues of this stream when it next falls silent.
+    /// Starts watching a stream's heartbeats, so that [`Self::pop_silent`] returns the stream's queues when it times
+    /// out.
     pub(super) fn watch(&mut self, session: SessionId) {
         if let Some(stream) = self.streams.get(&session) {
             let silent_at = stream.last_seen.at() + SILENCE_MAX;
@@ -88,7 +89,8 @@ impl Subscriptions {
         }
     }
 
-    /// Returns one queue of a watched stream that has fallen silent. After `None`, [`Self::next`] may still be due.
+    /// Returns one delivery queue of a watched stream that has timed out. The work per call is bounded, so
+    /// [`Self::next`] may still be due after this returns `None`.
     pub(super) fn pop_silent(&mut self, now: Instant) -> Option<DestinationKey> {
         for _ in 0..STREAMS_AT_ONCE {
             if !self.silent.is_empty() {
@@ -106,7 +108,7 @@ impl Subscriptions {
         self.silent.pop()
     }
 
-    /// The time from which [`Self::pop_silent`] may return something.
+    /// Returns the earliest time at which [`Self::pop_silent`] may return a queue.
     pub(super) fn next(&self, now: Instant) -> Option<Instant> {
         if self.silent.is_empty() {
             self.deadlines.next()

@@ -9,21 +9,24 @@ use ordo_core::{ConsumerId, PrefixKey, State};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// How the *peers* of a relay, which are the consumers with its name, use a destination under its prefix.
+/// How a destination under a claimed prefix is being used by the claiming relay's *peers*, the consumers with the same
+/// name.
 enum Use {
-    /// The holder is from before version 0.7, or is not connected. Nobody can own the prefix yet.
+    /// The grant's holder is a gateway from before version 0.7, or is not connected. Nobody can own the prefix yet.
     Blocked,
-    /// The holder will claim the prefix, or has done so. That is the case when the feature level has just been raised.
+    /// This peer holds the grant, and has claimed the prefix or will do so. That happens just after the feature level
+    /// was raised.
     HeldBy(ConsumerId),
-    /// One from before version 0.7 is about to get the grant.
+    /// A peer from before version 0.7 is subscribed and about to get the grant.
     Awaited,
 }
 
 impl Releaser {
-    /// Returns the first claim of a line that already serves the receiver, or else the first of all.
+    /// Chooses the next owner among the claims to a prefix. Prefers a consumer that already holds a grant under the
+    /// prefix, then one that owns another part of its claim, and then the earliest claim.
     ///
     /// # Errors
-    /// A destination whose grant keeps all of them from becoming the owner.
+    /// Returns a destination whose grant prevents every claim from becoming the owner.
     pub(super) fn next_owner(
         &self,
         state: &State,
@@ -73,7 +76,8 @@ impl Releaser {
         if !interface.name.starts_with(prefix) || interface.quarantined().is_some() {
             return None;
         }
-        // The senders of those gateways limit their credits, and name no receiver.
+        // Gateways from before version 0.7 are recognized by their subscriptions, which limit credits, name no receiver
+        // and have no idle timeout.
         let is_older = |peer: &Subscriber| {
             peer.name == relay
                 && peer.credits > 0

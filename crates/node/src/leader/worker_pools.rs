@@ -1,7 +1,7 @@
-//! Groups the workers of one stage by the prefix of the interface names that they serve.
+//! Groups the workers of one stage into pools, by the prefix of the interface names that they serve.
 //!
-//! Each group has its own line of interfaces with ready messages, so a worker never passes over interfaces that it does
-//! not serve. An interface finds its groups with one lookup for each prefix length in use, however many workers there
+//! Each pool has its own queue of interfaces with ready messages, so a worker never has to skip interfaces that it does
+//! not serve. Finding an interface's pools takes one lookup for each prefix length in use, however many workers there
 //! are.
 
 use super::round_robin::RoundRobin;
@@ -11,15 +11,15 @@ use ordo_core::InterfaceId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The workers of one stage, in one group for every interface prefix that a worker has named. The group without a
-/// prefix is always there.
+/// The workers of one stage, in one pool for each interface prefix that a worker has named. The pool with the empty
+/// prefix always exists.
 #[derive(Debug)]
 pub(crate) struct WorkerPools {
     pools: BTreeMap<Arc<str>, WorkerPool>,
-    /// Number of groups by the length of their prefix, in bytes.
+    /// For each prefix length in bytes, the number of pools with a prefix of that length.
     lengths: BTreeMap<usize, usize>,
     workers: usize,
-    /// The last place in line that an interface got.
+    /// The position most recently given to an interface in the service order. Positions only increase.
     last_place: u64,
 }
 
@@ -27,9 +27,9 @@ pub(crate) struct WorkerPools {
 #[derive(Debug, Default)]
 pub(crate) struct WorkerPool {
     pub(crate) workers: BTreeSet<SessionId>,
-    /// Workers that may have capacity, in turn order.
+    /// Workers that may have capacity, in round-robin order.
     pub(crate) free: RoundRobin<SessionId>,
-    /// The interfaces that it serves and that have something ready.
+    /// The interfaces under this pool's prefix that have ready messages, in the order in which they are served.
     line: ServiceOrder,
 }
 
@@ -45,8 +45,8 @@ impl Default for WorkerPools {
 }
 
 impl WorkerPools {
-    /// Adds a worker. Its group is new if it is the first one with this prefix, and begins with the interfaces that
-    /// `line_of` returns, with their places in line.
+    /// Adds a worker to the pool for its prefix. A new pool's service order is built from the (position, interface)
+    /// pairs that `line_of` returns.
     pub(crate) fn join(
         &mut self,
         prefix: &Arc<str>,
@@ -90,13 +90,14 @@ impl WorkerPools {
         self.pools.get_mut(prefix)
     }
 
-    /// The interfaces with something ready that the workers with this prefix serve, in line.
+    /// Returns the interfaces under this pool's prefix that have ready messages, in service order.
     pub(crate) fn line(&self, prefix: &str) -> impl Iterator<Item = InterfaceId> {
         let pool = self.pools.get(prefix).into_iter();
         pool.flat_map(|pool| pool.line.iter())
     }
 
-    /// Puts an interface at the end of the line, for everyone who serves it. Returns its place.
+    /// Adds an interface to the back of the service order of every pool that serves it. Returns the interface's
+    /// position.
     pub(crate) fn line_up(&mut self, name: &str, id: InterfaceId) -> u64 {
         self.last_place += 1;
         let place = self.last_place;
@@ -104,7 +105,7 @@ impl WorkerPools {
         place
     }
 
-    /// Takes an interface out of the line.
+    /// Removes an interface from the service order of every pool that serves it.
     pub(crate) fn leave_line(&mut self, name: &str, place: u64) {
         self.each_line(name, |line| line.remove(place));
     }
@@ -118,12 +119,12 @@ impl WorkerPools {
         }
     }
 
-    /// Number of workers in all groups.
+    /// Number of workers in all pools.
     pub(crate) const fn workers(&self) -> usize {
         self.workers
     }
 
-    /// The groups that serve an interface, with their prefixes of its name.
+    /// Returns the pools that serve the named interface, each with its prefix.
     pub(crate) fn serving<'a>(
         &'a self,
         name: &'a str,

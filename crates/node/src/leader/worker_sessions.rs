@@ -1,8 +1,8 @@
 //! Handles workers that connect, reconnect and leave, and the messages that they hold.
 //!
-//! Assignments are not replicated, so a worker names what it holds in its hello, and keeps whatever the state agrees
-//! with and no other worker has. A worker whose stream breaks has a grace period to come back. Neither a short
-//! disconnect nor a change of leader therefore has to count as a loss.
+//! Assignments are not replicated, so a worker lists its assignments in its hello. The worker keeps those that match
+//! the state and that no other worker holds. A worker whose stream breaks has a grace period to reconnect. Neither a
+//! short disconnect nor a change of leader therefore has to count as a loss.
 
 use super::dispatcher::{Dispatcher, current_turn, staged};
 use super::frames::{Freed, HeldAssignment, RunningStage, WorkPush, WorkerHello};
@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Dispatcher {
-    /// Adds a worker, or takes it back: it keeps the messages that it names, and the others that it held are ready
-    /// again.
+    /// Registers a worker that connects or reconnects. The worker keeps the assignments that the hello lists, and any
+    /// others from the previous stream are requeued.
     pub(crate) fn join(&mut self, state: &State, hello: WorkerHello, now: Now) {
         let session = hello.session;
         let unknown_stages = self.unknown(&hello.stages);
@@ -29,7 +29,7 @@ impl Dispatcher {
         stages.sort_unstable();
         stages.dedup();
         let prefix: Arc<str> = hello.interface_prefix.into();
-        // The stream may have ended already, which it reports itself.
+        // A send error can be ignored: a stream that has ended notifies the dispatcher itself.
         let _ = hello.push.send(WorkPush::Welcome { unknown_stages });
         let before = self.sessions.insert(hello.worker, session);
         let left = before.map_or_else(Vec::new, |before| self.held_by(before));
@@ -80,15 +80,15 @@ impl Dispatcher {
         self.spoke(session);
     }
 
-    /// Clears a worker's silence after a lost lease: it may be given messages again.
+    /// Makes a worker eligible for assignments again, as when it sends a frame after a lease has expired.
     pub(crate) fn spoke(&mut self, session: SessionId) {
         self.has_capacity(session);
-        // What it lost may wait for it alone.
+        // A message that this worker lost may have no other worker to go to.
         self.became_candidate(session);
     }
 
-    /// Assigns to the worker a message that it names, if no other worker has it and the state agrees. `before` is what
-    /// its last stream held.
+    /// Restores an assignment from a worker's hello, if the state agrees and no other worker holds the message.
+    /// `before` is the assignment's record from the worker's previous stream, if any.
     fn hold(
         &mut self,
         state: &State,
@@ -108,20 +108,22 @@ impl Dispatcher {
         };
         worker.isolated |= slot.losses > 0;
         let mut held = Held::new(session, worker.id, slot, stage, now);
-        // An earlier leader may have offered a chain, but not after the message has lost one.
+        // An earlier leader may have assigned a chain, unless the message has already lost a chain and now runs stage
+        // by stage.
         held.chain =
             hold.running.is_some() && state.level() >= FeatureLevel::V4 && !slot.is_unchained();
         if let Some(before) = before.filter(|before| before.turn == slot.turn) {
             held = Held {
                 session,
                 losing: false,
-                // Reconnecting renews a lease, but never `work_ms_max`.
+                // Reconnecting renews the lease, but not the `work_ms_max` limit. With such a limit, the wait before a
+                // final loss is not restarted either.
                 loss_waits_until: before.work_until.and(before.loss_waits_until),
                 ..*before
             };
         }
-        // With a new leader the count starts again: the stage may have ended long ago, and its report is about to be sent
-        // again.
+        // Under a new leader, the running stage's time restarts at 0. The stage may have finished long ago, and the
+        // worker is about to send its report again.
         let running = hold.running.clone().map(|running| match before {
             Some(_) => running,
             None => RunningStage { ms: 0, ..running },
@@ -154,7 +156,7 @@ impl Dispatcher {
             && holder.is_some_and(|holder| holder.identity.as_deref() != identity)
     }
 
-    /// Sets the time of the next look at a worker's leases, unless an earlier one is set.
+    /// Schedules a worker's next lease check, unless an earlier check is already scheduled.
     pub(super) fn look_at_leases(&mut self, session: SessionId) {
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
@@ -168,7 +170,8 @@ impl Dispatcher {
         }
     }
 
-    /// Removes a stream, but not the messages that it held.
+    /// Removes a worker's session, and sends `WorkPush::Replaced` if the stream is still open. The caller must free the
+    /// session's assignments.
     fn retire(&mut self, session: SessionId) {
         let Some(worker) = self.workers.remove(&session) else {
             return;
@@ -180,7 +183,7 @@ impl Dispatcher {
         }
     }
 
-    /// The assignments of a stream, in order, so that every run does the same.
+    /// Returns the assignments of a worker's stream, sorted by message so that the dispatcher stays deterministic.
     pub(super) fn held_by(&mut self, session: SessionId) -> Vec<(MessageRef, Held)> {
         let Some(worker) = self.workers.get(&session) else {
             return Vec::new();
@@ -206,12 +209,12 @@ impl Dispatcher {
     pub(crate) fn drain(&mut self, session: SessionId) {
         if let Some(worker) = self.workers.get_mut(&session) {
             worker.draining = true;
-            // Messages that it would have got may find another worker.
+            // Isolated messages that were waiting for this worker may now go to another.
             self.became_candidate(session);
         }
     }
 
-    /// Restarts leases.
+    /// Renews the leases of the assignments in `holds`, ignoring any that are stale or belong to another stream.
     pub(crate) fn extend(
         &mut self,
         state: &State,
@@ -241,7 +244,7 @@ impl Dispatcher {
         self.look_at_leases(session);
     }
 
-    /// Lets no lease of a worker end before `until`.
+    /// Extends all leases of a worker so that none expires before `until`.
     pub(crate) fn keep_leases(&mut self, session: SessionId, until: ClusterTime) {
         for (message, _) in self.held_by(session) {
             if let Some(held) = self.held.get_mut(&message) {
@@ -250,7 +253,8 @@ impl Dispatcher {
         }
     }
 
-    /// Releases assignments that were reported, or could not be sent.
+    /// Frees the assignments that a worker has reported, or that could not be sent. A message that is still in the same
+    /// turn is requeued.
     pub(crate) fn freed(&mut self, state: &State, session: SessionId, freed: &[Freed], now: Now) {
         self.read_ahead(freed.iter().map(|freed| freed.message));
         for Freed { message, turn } in freed.iter().copied() {
@@ -269,14 +273,16 @@ impl Dispatcher {
         }
     }
 
-    /// Notes that a worker's stream ends with its access. Entries below feature level 3 cannot say so.
+    /// Records that a worker's stream is ending because the worker's access has ended, so that the resulting losses are
+    /// not counted. Has no effect below feature level 3, where the log cannot express an excused loss.
     pub(crate) fn excuse(&mut self, state: &State, session: SessionId) {
         if let Some(worker) = self.workers.get_mut(&session) {
             worker.excused = state.level() >= FeatureLevel::V3;
         }
     }
 
-    /// Handles the end of a worker's stream: the worker may come back, unless it said that it was leaving.
+    /// Handles the end of a worker's stream. A worker with assignments gets a grace period to reconnect, unless it was
+    /// draining.
     pub(crate) fn leave(&mut self, state: &State, session: SessionId, now: Now) {
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
@@ -312,7 +318,7 @@ impl Dispatcher {
     }
 }
 
-/// The interface, the slot and the stage of an assignment, while the state agrees with it.
+/// Looks up the interface, slot and stage of an assignment that a worker claims. Returns `None` if the claim is stale.
 fn assigned<'a>(
     state: &'a State,
     hold: &HeldAssignment,

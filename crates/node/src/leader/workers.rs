@@ -1,7 +1,7 @@
 //! The dispatcher's records of each worker and of each assignment.
 //!
 //! They exist only in the leader's memory, so assigning a message or extending a lease needs no log entry. An
-//! assignment carries its turn, by which a late report is distinguished from a current one.
+//! assignment carries the message's turn, which distinguishes a stale report from a current one.
 
 use super::frames::{Assignment, RunningStage, WorkPush, WorkerId};
 use super::leases::Leases;
@@ -13,53 +13,55 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
-/// A worker's stream, or what is left of it while the worker may come back.
+/// The dispatcher's record of one worker stream. The record outlives the stream during the reconnect grace period.
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(crate) id: WorkerId,
-    /// The authenticated caller that it belongs to.
+    /// The identity that the worker authenticated as, if any.
     pub(crate) identity: Option<Arc<str>>,
     pub(crate) name: Arc<str>,
-    /// Numbers of its stages' queues; none once the stream has closed.
+    /// The sorted indexes of the ready queues of the worker's stages. Empty once the stream has closed.
     pub(crate) stages: Vec<usize>,
-    /// Index of the stage that it is served from first.
+    /// Index in `stages` of the stage to serve first. The index rotates, so that no stage is starved.
     pub(crate) next_stage: usize,
     pub(crate) prefix: Arc<str>,
     pub(crate) credits: u32,
-    /// Assignments that it is given at once, where so many are ready, though others are idle.
+    /// Number of assignments that the worker gets in one batch if that many are ready, even if other workers stay idle.
     pub(crate) batch: usize,
-    /// It runs chains.
+    /// True if the worker can run chained stages.
     pub(crate) chains: bool,
     pub(crate) holds: Leases,
-    /// It holds an isolated message.
+    /// True while the worker holds an isolated message, and so gets nothing else.
     pub(crate) isolated: bool,
-    /// The last message that it was given was isolated.
+    /// True if the worker's latest assignment was an isolated message.
     pub(crate) was_isolated: bool,
-    /// It gets nothing until it holds nothing, since a message of one of its stages waits to be assigned in isolation.
+    /// True while the worker gets no new work, so that it becomes idle and can take a waiting isolated message.
     pub(crate) reserved: bool,
-    /// It was reserved for a whole lease, and still holds something.
+    /// True if the worker was reserved for the length of a whole lease, and has still not become idle.
     pub(crate) slow: bool,
-    /// It is listed, for its stages, among the workers that may have capacity.
+    /// True while the worker is in the free lists of all its stages' pools.
     pub(crate) listed: bool,
     pub(crate) draining: bool,
-    /// Its access has ended: unless it comes back, its messages are given up without counting a loss.
+    /// True if the worker's access has ended. Without a reconnect, the worker's assignments are given up without
+    /// counting a loss.
     pub(crate) excused: bool,
-    /// It has reconnected without an assignment, so its losses until this time are put down to the network.
+    /// Until this time, the worker's losses are blamed on the network, because a reconnect has shown that an assignment
+    /// never arrived.
     pub(crate) bad_link_until: ClusterTime,
-    /// It lost a lease and has sent nothing since: it may be frozen, and gets nothing. Its stream clears this.
+    /// Set when one of the worker's leases expires. The worker may be hung, and gets no work until its stream clears
+    /// the flag on the next frame.
     pub(crate) silent: Arc<AtomicBool>,
-    /// Channel into its stream; `None` once that has closed.
+    /// The channel to the worker's stream; `None` once the stream has closed.
     pub(crate) push: Option<UnboundedSender<WorkPush>>,
-    /// Assignments gathered for its next frame.
+    /// The assignments collected for the worker's next frame.
     pub(crate) frame: Vec<Assignment>,
-    /// Number of assignments in its last frame: the next one has capacity for as many, so as not to be copied as it
-    /// grows.
+    /// Number of assignments in the previous frame. The next frame reserves that much capacity, to avoid reallocating.
     pub(crate) frame_before: usize,
-    /// Time of the next check of its leases.
+    /// The time of the next scheduled check of the worker's leases.
     pub(crate) lease_check: Option<ClusterTime>,
 }
 
-/// An assignment that a worker holds.
+/// The dispatcher's record of an assignment that a worker holds, including its lease.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
     pub(crate) session: SessionId,
@@ -68,15 +70,17 @@ pub(crate) struct Held {
     pub(crate) turn: Turn,
     pub(crate) since: Instant,
     pub(crate) lease_until: ClusterTime,
-    /// Its position in the worker's list: not later than the lease's end, as long as that is awaited.
+    /// The time of the next lease check, under which the assignment is filed in the worker's `Leases`. Not later than
+    /// `lease_until`, unless the lease has already expired.
     pub(crate) listed_at: ClusterTime,
-    /// Limit beyond which the lease can't be extended.
+    /// The deadline from the stage's `work_ms_max`, beyond which the lease cannot be extended.
     pub(crate) work_until: Option<ClusterTime>,
     /// Number of times that the lease was extended.
     pub(crate) extensions: u32,
-    /// True while its loss is being proposed.
+    /// True while the loss of this assignment is being proposed.
     pub(crate) losing: bool,
-    /// The time until which its loss, which would fail the message, waits for the worker to reconnect.
+    /// If losing this assignment would fail the message, the time until which the leader waits for the worker to
+    /// reconnect first.
     pub(crate) loss_waits_until: Option<ClusterTime>,
     /// True if the assignment has a chain.
     pub(crate) chain: bool,
@@ -85,7 +89,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// A message that a worker is given now. Its lease begins with [`Self::renew`].
+    /// Creates the record of a message that is being assigned now. Call [`Self::renew`] to start the lease.
     pub(crate) fn new(
         session: SessionId,
         worker: WorkerId,
@@ -110,15 +114,15 @@ impl Held {
         }
     }
 
-    /// Begins a lease at `now`.
+    /// Restarts the lease at `now`. The lease never extends beyond `work_until`.
     pub(crate) fn renew(&mut self, now: ClusterTime, lease_ms: u32) {
         let until = now.after_ms(lease_ms.into());
         self.lease_until = self.work_until.map_or(until, |most| most.min(until));
     }
 
-    /// Begins a lease at `now` for a worker that says that it still has the assignment. In a chain, the limits are
-    /// those of the running stage. Only the first word about a stage says when it began, and a chain never goes back, so
-    /// that no worker can keep a message beyond the limits.
+    /// Restarts the lease at `now`, after the worker has confirmed that it still holds the assignment. In a chain, the
+    /// limits of the running stage apply. Only the first mention of a stage sets its start time, and earlier stages are
+    /// ignored, so that a worker cannot keep a message beyond the limits.
     pub(crate) fn extend(
         &mut self,
         interface: &Interface,
@@ -149,21 +153,21 @@ impl Held {
     }
 }
 
-/// The end of the time that a stage allows for work that began `running_ms` ago.
+/// Returns the `work_ms_max` deadline for work that began `running_ms` ago; `None` if the stage has no such limit.
 fn work_until(stage: &StageConfig, running_ms: u32, now: ClusterTime) -> Option<ClusterTime> {
     let left_ms = stage.work_ms_max.saturating_sub(running_ms);
     (stage.work_ms_max > 0).then(|| now.after_ms(left_ms.into()))
 }
 
 impl Worker {
-    /// Moves the next look at one of its assignments.
+    /// Reschedules the lease check of one of the worker's assignments to `at`.
     pub(crate) fn relist(&mut self, message: MessageRef, held: &mut Held, at: ClusterTime) {
         self.holds.remove(held.listed_at);
         held.listed_at = at;
         self.holds.add(at, message);
     }
 
-    /// Number of messages that it can be given now.
+    /// Returns the number of further messages that the worker can be assigned now.
     pub(crate) fn capacity(&self) -> usize {
         let idle = self.is_there() && !self.isolated && !self.reserved;
         if idle {
@@ -173,7 +177,7 @@ impl Worker {
         }
     }
 
-    /// Returns true if it is connected, stays, and is not silent after a lost lease.
+    /// Returns true if the worker is connected, is not draining, and is not marked unresponsive after an expired lease.
     pub(crate) fn is_there(&self) -> bool {
         self.push.is_some() && !self.draining && !self.silent.load(Ordering::Relaxed)
     }

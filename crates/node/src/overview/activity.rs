@@ -1,5 +1,5 @@
-//! The last hour of throughput, backlog and latency. Every node derives it from the entries that it applies, so a new
-//! leader has it too.
+//! Samples of throughput, backlog and latency over the last hour. Every node derives them from the entries that it
+//! applies, so a new leader already has the history.
 
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_core::{BUCKET_BOUNDS_MS, Durations, State};
@@ -8,21 +8,21 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Time between two samples.
+/// Interval between two activity samples.
 pub(crate) const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 /// Time for which samples are kept, in milliseconds.
 const KEPT_MS: u64 = 3_600_000;
 const SAMPLES_MAX: usize = (KEPT_MS / SAMPLE_EVERY.as_millis() as u64) as usize;
 
-/// The samples, oldest first, each with its time by the monotonic clock.
+/// The activity samples of the last hour, oldest first, each with its monotonic time in milliseconds.
 #[derive(Default)]
 pub(crate) struct History(Mutex<VecDeque<(u64, v1::ActivitySample)>>);
 
-/// The state's counters at one time. Two of them make a sample.
+/// A snapshot of the state's counters. The difference between two snapshots makes an activity sample.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Reading {
     pub(crate) at_ms: u64,
-    /// The same time by a monotonic clock.
+    /// The time of the snapshot on a monotonic clock, in milliseconds. `at_ms` is the wall-clock time.
     pub(crate) steady_ms: u64,
     pub(crate) unreleased: u64,
     pub(crate) backlog: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Reads the counters that the state keeps for all interfaces together.
+    /// Reads the state's cluster-wide counters. `unreleased` and `backlog` start at 0, and the caller sums them up.
     pub(crate) fn of(state: &State, at_ms: u64, steady_ms: u64) -> Self {
         let timings = state.timings();
         Self {
@@ -57,7 +57,7 @@ impl History {
         latency.add_between(&earlier.latency, &later.latency);
         let mut samples = self.lock();
         samples.retain(|(steady_ms, _)| steady_ms + KEPT_MS > later.steady_ms);
-        // The samples move with a step of the wall clock.
+        // If the wall clock has stepped, shift the timestamps of the older samples to match.
         for (steady_ms, sample) in &mut *samples {
             let at_ms = (later.at_ms + *steady_ms).saturating_sub(later.steady_ms);
             if at_ms.abs_diff(sample.at_ms) > CLOCK_TOLERANCE_MS {
@@ -81,7 +81,7 @@ impl History {
         samples.push_back((later.steady_ms, sample));
     }
 
-    /// The samples after a time.
+    /// Returns the samples whose wall-clock time is later than `after_ms`.
     pub(crate) fn after(&self, after_ms: u64) -> Vec<v1::ActivitySample> {
         let samples = self.lock();
         let all = samples.iter().map(|(_, sample)| *sample);
@@ -93,7 +93,8 @@ impl History {
     }
 }
 
-/// Interpolates within a bucket, as Prometheus's `histogram_quantile` does. Beyond the last bound it is that bound.
+/// Estimates a quantile by interpolating within a histogram bucket, as Prometheus's `histogram_quantile` does. A
+/// quantile beyond the last bucket bound is reported as that bound.
 fn quantile_ms(durations: &Durations, quantile: f64) -> Option<f64> {
     let mut rank = quantile * durations.count() as f64;
     if rank <= 0.0 {

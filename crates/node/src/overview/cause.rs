@@ -1,4 +1,4 @@
-//! Decides which findings have the same cause, and how severe they are.
+//! Decides which findings share a cause and so belong to one problem, and how severe each kind of problem is.
 
 use ordo_core::{DeadLetterGroupId, DeadLetterKey, DependencyId, FailCause, normalize_reason};
 use ordo_wire::request::quoted;
@@ -7,23 +7,25 @@ use ordo_wire::v1::{ProblemKind, Severity};
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 
-/// Identifies a cause on every interface and node. It is shown as twelve hexadecimal digits.
+/// Identifies a problem by a hash of its cause, which is the same on every interface and node. The id is shown as
+/// twelve hexadecimal digits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ProblemId(u64);
 
-/// The reason of a finding, or where to read it. A survey reads no dead letter.
+/// The reason for a finding: either a text, or a reference from which to read the text later, because a survey does not
+/// read dead letters from the store.
 #[derive(Clone, Debug)]
 pub(crate) enum Reason {
     None,
     Text(Box<str>),
-    /// That of one dead letter, which belongs to this group.
+    /// The reason stored in this dead letter, which belongs to this group.
     DeadLetter(DeadLetterKey, DeadLetterGroupId),
-    /// That of any dead letter of this group.
+    /// The reason stored in any dead letter of this group.
     Group(DeadLetterGroupId, FailCause),
 }
 
 impl ProblemId {
-    /// The id of a kind of problem in a stage or at a destination.
+    /// Computes a problem's id from the kind, the name of the stage or destination (`place`), and the reason.
     pub(super) fn of(kind: ProblemKind, place: &str, reason: &Reason) -> Self {
         let mut hash = Sha256::new();
         hash.update([kind as u8]);
@@ -31,16 +33,18 @@ impl ProblemId {
         hash.update([0]);
         match reason {
             Reason::None => {}
-            // There may be hundreds of thousands, and the group's id already covers the place.
+            // Skip the hashing: there may be hundreds of thousands of groups, and a group's id already covers the stage
+            // or destination.
             Reason::Group(group, _) => return Self(group.number()),
             Reason::DeadLetter(_, group) => hash.update(group.number().to_be_bytes()),
-            // Only the newest rejection's text is kept, and it says nothing of the others.
+            // Only the newest rejection's text is kept. That text says nothing about the other rejections, so it is not
+            // hashed.
             Reason::Text(_)
                 if matches!(
                     kind,
                     ProblemKind::RejectedLate | ProblemKind::RejectionUnmatched
                 ) => {}
-            // An operator's words: "batch 1" and "batch 2" are different holds.
+            // An operator chose this text, so hash it verbatim: "batch 1" and "batch 2" are different holds.
             Reason::Text(text)
                 if matches!(
                     kind,
@@ -56,7 +60,8 @@ impl ProblemId {
                     hash.update(address);
                     hash.update([0]);
                 }
-                // One outage shows in many ways: refused, timed out, or not tried because another interface just failed.
+                // One outage produces many texts: refused, timed out, or not tried because another interface just
+                // failed. If the text has an address, that alone identifies the outage.
                 let is_outage = matches!(
                     kind,
                     ProblemKind::DestinationUnreachable | ProblemKind::StageSuspended
@@ -70,18 +75,20 @@ impl ProblemId {
         Self(bytes.fold(0, |id, byte| (id << 8) | u64::from(byte)))
     }
 
-    /// The id of a dependency's outage. It has no kind, so that a printed command still works when the outage is over.
+    /// Returns the problem id for a dependency's outage. The id does not depend on the problem's kind, which changes
+    /// when the outage ends, so a printed command keeps working.
     pub(super) const fn of_dependency(dependency: DependencyId) -> Self {
         Self(dependency.0 >> 16)
     }
 
-    /// The id of the late messages of a receiver, whose destinations need not have the same name.
+    /// Returns the problem id for a receiver's late messages. The id depends only on the receiver, whose destinations
+    /// may have different names.
     pub(super) fn of_slow_receiver(receiver: DependencyId) -> Self {
         let place = format!("receiver {}", receiver.0);
         Self::of(ProblemKind::MessagesLate, &place, &Reason::None)
     }
 
-    /// Reads the field `problem_id`, which may be empty.
+    /// Parses a request's `problem_id` field. Returns `None` if the field is empty.
     pub(crate) fn of_request(text: &str) -> Result<Option<Self>, Failure> {
         match DeadLetterGroupId::parse(text) {
             Some(id) => Ok(Some(Self(id.number()))),
@@ -103,7 +110,7 @@ impl fmt::Display for ProblemId {
     }
 }
 
-/// The severity of the problems of a kind, except of those about an oversized message.
+/// Returns the severity of a kind of problem. `Finding::severity` makes an exception for oversized messages.
 pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
     match kind {
         ProblemKind::Unspecified => Severity::Unspecified,
@@ -149,13 +156,14 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
     }
 }
 
-/// The network addresses in a reason: `host:port`, or the authority of a URL. Normalizing would erase them, and they tell
-/// one receiver from another.
+/// Extracts the network addresses from a reason: `host:port`, or the authority of a URL. They distinguish one receiver
+/// from another, and would be lost when the reason is normalized.
 fn addresses(reason: &str) -> impl Iterator<Item = &str> {
     let words = reason.split(|c: char| c.is_whitespace() || "\"'()<>,;=".contains(c));
     let mut previous = "";
     words.filter_map(move |word| {
-        // A host without a dot looks like `order:17`, unless its position says otherwise.
+        // A host without a dot is ambiguous with text like `order:17`. Such a word counts as an address only after "to"
+        // or "at", or before a colon.
         let is_announced = matches!(previous, "to" | "at") || word.ends_with(':');
         previous = word;
         let word = word.trim_end_matches([':', '.']);

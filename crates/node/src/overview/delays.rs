@@ -1,27 +1,30 @@
-//! Finds the messages that others wait for, how long they have waited, and which stage or receiver has delayed them.
+//! Finds the messages at the front of an interface's queues, how long they have waited, and which stage or receiver has
+//! delayed them.
 
 use crate::leader::LeaderView;
 use ordo_core::{
     DeadLetterPlace, DependencyId, DestinationNumber, Interface, Sequence, Slot, Wait,
 };
 
-/// A message that others wait for, and where it is.
+/// A message that later ones wait for: an interface's first unreleased message in its stage, or a destination's first
+/// unacknowledged message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) place: DeadLetterPlace,
     pub(super) sequence: Sequence,
 }
 
-/// What samples have shown of a head's past, which the state does not record. `u64::MAX` stands for an unknown time.
+/// Times in a head message's past that the state does not record, and that periodic sampling has revealed. `u64::MAX`
+/// means unknown.
 #[derive(Clone, Copy)]
 pub(super) struct Observed {
-    /// The longest time that can have passed since its release.
+    /// An upper bound on the milliseconds since the message was released.
     pub(super) released_ms: u64,
-    /// Time since its interface last waited for a deferred message.
+    /// Milliseconds since the interface last waited for a deferred message.
     pub(super) since_deferral_ms: u64,
 }
 
-/// How long a head has waited, and where it has spent most of that time.
+/// How long a head message has waited, and the stage or destination where it spent most of that time.
 #[derive(Clone, Copy)]
 pub(super) struct Delay {
     pub(super) age_ms: u64,
@@ -29,7 +32,8 @@ pub(super) struct Delay {
 }
 
 impl Head {
-    /// Since when it has been due at the earliest, by what the state records, in milliseconds since 1970.
+    /// Returns the earliest time since which this message can have been waiting at the head, judging by the state
+    /// alone, in milliseconds since 1970.
     pub(super) fn due_ms(self, interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
         let slot = interface.slot(self.sequence)?;
         let mut due_ms = self
@@ -43,13 +47,15 @@ impl Head {
         Some(due_ms)
     }
 
-    /// A copy counts from its append, although a redrive keeps the times of the message that failed.
+    /// Returns when the message was appended, in milliseconds since 1970. For a copy, this is when the copy was made,
+    /// even though a redrive keeps the failed message's `accepted_at`.
     fn appended_ms(self, slot: &Slot, view: &LeaderView<'_>) -> u64 {
         view.time_ms(slot.listed_at(self.sequence).unwrap_or(slot.accepted_at))
     }
 
-    /// The place where a message is now need not be the slow one. For example, a message that has waited for 6 minutes
-    /// in a stage is old for the 10 ms that its receiver takes, and its delay is still that of the stage.
+    /// Returns the message's age, and the stage or destination that caused most of the delay, which need not be the
+    /// current one. For example, a message that waited 6 minutes in a stage is already old during the 10 ms that its
+    /// receiver takes, and the delay is attributed to the stage.
     pub(super) fn delay(
         self,
         interface: &Interface,
@@ -74,7 +80,8 @@ impl Head {
         let is_slow_here = match self.place {
             DeadLetterPlace::Stage(_) => slowest.is_none_or(|(took_ms, _)| here_ms >= took_ms),
             DeadLetterPlace::Destination(_) => {
-                // The time until the release was spent behind earlier messages in the stages.
+                // Until its release, the message waited for earlier messages in the stages. That time is not the
+                // receiver's fault.
                 here_ms = here_ms.min(observed.released_ms);
                 age_ms = age_ms.max(here_ms);
                 2 * here_ms >= age_ms
@@ -93,8 +100,8 @@ impl Head {
     }
 }
 
-/// Identifies what the interfaces with this stage or receiver share. Only the leader knows the workers' prefixes, so a
-/// stage counts by its name.
+/// Returns the id of the stage or receiver at `place`, which is the same for all interfaces that share it. Only the
+/// leader knows the workers' prefixes, so a stage is identified by its name alone.
 pub(super) fn dependency_at(interface: &Interface, place: DeadLetterPlace) -> DependencyId {
     match place {
         DeadLetterPlace::Stage(stage) => DependencyId::of_stage(interface.stage_name(stage), ""),
@@ -111,7 +118,8 @@ pub(super) fn waits_for_deferral(interface: &Interface) -> bool {
     details.is_some_and(|details| details.deferrals > 0)
 }
 
-/// The first unreleased message, and each destination's next one. With each comes false during an intended wait.
+/// Returns an interface's first unreleased message, and each destination's first unacknowledged one. The flag is true
+/// if the message is *due*, and false during an intended wait such as a pause, a hold or a deferral.
 pub(super) fn heads(interface: &Interface) -> impl Iterator<Item = (Head, bool)> {
     let sequence = interface.watermark.next();
     let unreleased = interface.slot(sequence).map(|slot| {

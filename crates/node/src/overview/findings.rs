@@ -1,5 +1,5 @@
-//! Finds what is wrong with one interface. The work depends on its held keys and on what outages have cost it, but not
-//! on its other messages or dead letters.
+//! Finds the problems of one interface. The cost grows with the number of held keys and of messages that failed in
+//! outages, but not with the number of other messages or dead letters.
 
 use super::cause::{ProblemId, Reason, severity_of};
 use super::delays::Head;
@@ -15,68 +15,73 @@ use ordo_core::{
 use ordo_wire::awaited::CONNECTIONS_SETTING;
 use ordo_wire::v1::{self, ProblemKind, Severity};
 
-/// Time for which a condition that usually ends by itself is not a problem.
+/// How long a condition that is usually transient must last before it is reported as a problem.
 const GRACE_MS: u64 = 5_000;
-/// The same for a missing worker or consumer. It covers a restart, and the 10 s in which consumers discover an interface.
+/// How long a worker or consumer must be missing before that is reported as a problem. This covers a restart, and the
+/// 10 s that consumers take to discover an interface.
 const CLIENT_GRACE_MS: u64 = 20_000;
-/// Time in which a standby bridge has taken a lock.
+/// How long a JMS bridge's lock may be vacant before the bridge is reported as down. A standby takes over within this
+/// time.
 const LOCK_VACANT_MS: u64 = 15_000;
-/// Time for which a position store may be unreadable, as during a restart of its database.
+/// How long a receiver's position store may be unreadable before that is reported. This covers a restart of the
+/// receiver's database.
 const UNREADABLE_MS: u64 = 20_000;
-/// Orders that are examined for the time of the oldest one.
+/// Maximum number of multipart orders that are examined to find the earliest expiry.
 const EXAMINED_MAX: usize = 100;
 
-/// One problem of one interface.
+/// A problem as it affects one interface. Findings with the same `id` are merged across interfaces.
 #[derive(Clone, Debug)]
 pub(super) struct Finding {
-    /// Set by [`Row::identify`](super::Row::identify).
+    /// The id of the problem that this finding belongs to. Set by [`Row::identify`](super::Row::identify).
     pub(super) id: ProblemId,
     pub(super) kind: ProblemKind,
     pub(super) place: Option<DeadLetterPlace>,
     pub(super) reason: Reason,
-    /// Milliseconds since 1970; 0 if unknown.
+    /// When the condition began, in milliseconds since 1970; 0 if unknown.
     pub(super) since_ms: u64,
     pub(super) waiting: u64,
     pub(super) count: u64,
-    /// None of the counted dead letters failed later, in milliseconds since 1970.
+    /// An upper bound on when the counted dead letters failed, in milliseconds since 1970.
     pub(super) last_failed_at_ms: u64,
-    /// The message that the others wait for, and the turn for a decision about it.
+    /// The sequence of the message that the others wait for, and the turn that an operator's decision about that
+    /// message must name.
     pub(super) head: (Sequence, u32),
-    /// The messages of held keys or of an outage, in order once the finding is identified.
+    /// The messages that hold keys or are affected by an outage. Sorted once the finding has its id.
     pub(super) members: Vec<Member>,
     pub(super) outage: Option<Box<OutagePart>>,
-    /// The receiver for which messages are late, if its consumer has named it.
+    /// For late messages, the receiver that delays them, if the consumer has given a receiver name.
     pub(super) receiver: Option<DependencyId>,
-    /// The number of its held keys that began with a rejection.
+    /// Number of the finding's held keys whose hold began with a rejection.
     pub(super) rejected: u64,
     /// The parts of `count` and `waiting` that are due to an outage. Those messages are not among the `members`.
     pub(super) count_in_outage: u64,
     pub(super) waiting_in_outage: u64,
-    /// True for the hold of a message that a failing dependency already counts.
+    /// True if this finding is a hold on a message that a failing dependency's problem already counts.
     pub(super) is_symptom: bool,
-    /// True if an unavailable receiver has said so itself.
+    /// True if the receiver itself replied that it is unavailable, as opposed to not replying.
     pub(super) has_answered: bool,
-    /// True if a sender was refused only for the size of a message, so that its other messages pass.
+    /// True if a sender was refused only because one message was too large, so that its other messages are still
+    /// accepted.
     pub(super) is_oversized: bool,
 }
 
-/// A message that a finding counts, and that a command for its problem acts on.
+/// A message that a finding counts, and that an operator's command for the problem acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Member {
-    /// The generation of the key hold that it has caused; 0 for none.
+    /// The generation of the key hold that this message has caused; 0 for none.
     pub(crate) generation: u64,
     pub(crate) at: DeadLetterKey,
 }
 
-/// Examines one interface.
+/// The inputs needed to find the problems of one interface.
 pub(super) struct Examination<'a> {
     pub(super) interface: &'a Interface,
     pub(super) view: &'a LeaderView<'a>,
     pub(super) standstills: &'a Standstills,
     pub(super) casualties: &'a Casualties,
-    /// The cluster's cap halts an interface with more dead letters.
+    /// The cluster-wide dead letter cap halts the interface's ingest if it has more dead letters than this.
     pub(super) dead_letters_allowed: u64,
-    /// Groups of dead letters, and of held keys, that get a finding of their own.
+    /// Maximum number of dead letter groups, and of groups of held keys, that get a finding of their own.
     pub(super) groups_max: usize,
 }
 
@@ -122,7 +127,8 @@ impl Finding {
     }
 }
 
-/// Names what a receiver lacks that is behind, and the payloads that are not kept.
+/// Describes which sequences a receiver that is behind has lost, and which of their payloads are no longer kept.
+/// Returns `None` if the receiver is not behind.
 pub(crate) fn missing_text(interface: &Interface, destination: &Destination) -> Option<String> {
     let (first, last) = destination.missing()?.into_inner();
     let forgotten = interface.bodies_forgotten_through.0;
@@ -139,7 +145,7 @@ pub(crate) fn missing_text(interface: &Interface, destination: &Destination) -> 
 }
 
 impl Examination<'_> {
-    /// All findings, causes before their symptoms.
+    /// Returns all findings for the interface, with causes listed before their symptoms.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let interface = self.interface;
         if let Some(invariant) = interface.quarantined() {
@@ -188,7 +194,8 @@ impl Examination<'_> {
     pub(super) fn has_lasted(&self, finding: &Finding) -> bool {
         let grace_ms = match (finding.kind, &finding.reason) {
             (ProblemKind::NoConsumer, _) => CLIENT_GRACE_MS,
-            // The relay has timed the shortage of connections, in which each message may wait only briefly.
+            // The relay has already timed the shortage of connections, during which each single message may wait only
+            // briefly.
             (ProblemKind::DeliveryStuck, Reason::Text(text))
                 if text.contains(CONNECTIONS_SETTING) =>
             {
@@ -265,7 +272,7 @@ impl Examination<'_> {
         }
     }
 
-    /// What keeps the first unreleased message.
+    /// Reports a first unreleased message that is blocked by a stage without workers, or by a failure hold.
     fn head(&self) -> Option<Finding> {
         let interface = self.interface;
         let sequence = interface.watermark.next();
@@ -352,7 +359,7 @@ impl Examination<'_> {
         outages.filter(move |finding| self.has_lasted(finding))
     }
 
-    /// They are reported even if nothing waits, so that none is forgotten.
+    /// Reports each operator hold of a destination, even if no message waits, so that no hold is forgotten.
     fn operator_holds(
         &self,
         number: DestinationNumber,
@@ -374,7 +381,8 @@ impl Examination<'_> {
             })
     }
 
-    /// Below feature level 5, and after a restore, nothing says since when a lock is vacant.
+    /// Reports a JMS bridge as down if its lock has had no holder for `LOCK_VACANT_MS`. Below feature level 5, and
+    /// after a restore, the start of the vacancy is unknown, so the bridge is reported at once.
     fn vacant_lock(&self) -> Option<Finding> {
         let interface = self.interface;
         let lock = interface
@@ -419,7 +427,8 @@ impl Examination<'_> {
         })
     }
 
-    /// A quiet destination about which nobody knows whether its receiver has lost messages.
+    /// Reports a destination with nothing to deliver whose receiver may have lost messages: its position looks too low,
+    /// or cannot be read.
     fn unknown_position(&self, number: DestinationNumber) -> Option<Finding> {
         let key = DestinationKey {
             interface: self.interface.id,
@@ -502,7 +511,7 @@ impl Examination<'_> {
         })
     }
 
-    /// Why a destination that is not held makes no progress.
+    /// Reports why a destination that is not held makes no progress.
     fn delayed_destination(
         &self,
         number: DestinationNumber,
@@ -562,8 +571,8 @@ impl Examination<'_> {
             .then(|| Finding::new(ProblemKind::DeadLetterCap, 0, waiting))
     }
 
-    /// A full window or backlog. It has been full since the last message was accepted, so back-pressure that lets
-    /// messages through is not a problem.
+    /// Reports a full window or backlog. The condition is timed from the last accepted message, so back-pressure that
+    /// still lets messages through is not reported.
     fn full(&self) -> Option<Finding> {
         let interface = self.interface;
         let config = &self.interface.config;
@@ -579,7 +588,7 @@ impl Examination<'_> {
         Some(Finding::new(kind, since_ms, waiting)).filter(|finding| self.has_lasted(finding))
     }
 
-    /// A sender that waits for a reason that has no kind of its own.
+    /// Reports a sender whose messages are being refused, for a reason that no other kind of problem covers.
     fn refused_sender(&self) -> Option<Finding> {
         let interface = self.interface;
         let config = &self.interface.config;
@@ -627,8 +636,8 @@ impl Examination<'_> {
     }
 }
 
-/// How the attempts to deliver a message fail, and since when. Once the first attempt is no longer kept, the time at
-/// which the message was due stands for it.
+/// Returns the kind of problem that a head's failed delivery tries amount to, and when they began. If the first try may
+/// have been dropped from the bounded list, `due_ms`, the time at which the message became due, stands in for it.
 fn failing_since(tries: &[Try], due_ms: u64, view: &LeaderView<'_>) -> Option<(ProblemKind, u64)> {
     let kind = match tries.last()?.kind {
         TryKind::Retry => ProblemKind::DestinationRetrying,

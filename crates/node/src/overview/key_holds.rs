@@ -11,14 +11,15 @@ use ordo_wire::v1::ProblemKind;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Held keys of one scope that are grouped: as many as an interface has by default, at most. Any others are only counted.
+/// Maximum number of held keys that are grouped for each scope (the stages, or one destination). This equals an
+/// interface's default limit. Any further keys are only counted.
 pub(super) const HOLDS_EXAMINED_MAX: usize = 100_000;
 
-/// The messages of one interface that are parked behind held keys.
+/// A summary of the messages of one interface that are parked behind held keys.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Parked {
     pub(super) count: u64,
-    /// The one with the earliest origin, and the beginning of its hold in milliseconds since 1970.
+    /// The parked message with the earliest origin, and when its key hold began, in milliseconds since 1970.
     pub(super) oldest: Option<(DeadLetterKey, u64)>,
 }
 
@@ -47,7 +48,8 @@ impl Parked {
         }
     }
 
-    /// When the oldest was accepted, in milliseconds since 1970; 0 if there is none. This reads its dead letter.
+    /// Returns when the oldest parked message was accepted, in milliseconds since 1970, or 0 if there is none. This
+    /// reads the message's dead letter, possibly from disk.
     pub(crate) fn oldest_at_ms(self, interface: InterfaceId, view: &LeaderView<'_>) -> u64 {
         let dead_letter = self
             .oldest
@@ -57,9 +59,11 @@ impl Parked {
 }
 
 impl Examination<'_> {
-    /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys, and the
-    /// dead letters that hold them are in no group, because only a decision about the key resolves them. Nor are those
-    /// that are being redriven. A group thus counts what its commands act on.
+    /// Adds the findings for held keys and for groups of dead letters.
+    ///
+    /// A group counts only the dead letters that its commands act on. The count leaves out parked messages and the dead
+    /// letters that hold their keys, which only a decision about the key resolves, and dead letters that are being
+    /// redriven. Parked messages count as waiting for their keys instead.
     pub(super) fn add_dead_letters(&self, found: &mut Vec<Finding>) {
         let interface = self.interface;
         let outages = found.iter().filter(|finding| finding.outage.is_some());
@@ -129,8 +133,8 @@ impl Examination<'_> {
         }
     }
 
-    /// One finding for each of the commonest reasons, and one without a reason for the rest. Counts in `holding` how many
-    /// dead letters of each group hold a key.
+    /// Returns the findings for the held keys of one scope: one for each of the most common reasons, and one without a
+    /// reason for the rest. Records in `holding` how many dead letters of each group hold a key.
     fn held_keys(
         &self,
         scope: Option<DestinationNumber>,

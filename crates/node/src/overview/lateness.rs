@@ -1,4 +1,4 @@
-//! Finds the messages of one interface that are stuck or late, where no other finding explains that.
+//! Finds the messages of one interface that are stuck or late for a reason that no other finding explains.
 
 use super::delays::{Head, dependency_at};
 use super::findings::{Examination, Finding};
@@ -7,7 +7,8 @@ use ordo_core::{DeadLetterPlace, DependencyId, DestinationNumber};
 use ordo_wire::v1::ProblemKind;
 
 impl Examination<'_> {
-    /// Adds the heads that have not moved for long, and then those that move too slowly.
+    /// Adds findings for head messages that have not moved for too long (stuck), and then for those that move but are
+    /// too old (late).
     pub(super) fn add_delays(&self, found: &mut Vec<Finding>) {
         for (head, still_ms) in self.standstills.stuck(self.interface, self.view) {
             let kind = match head.place {
@@ -34,9 +35,10 @@ impl Examination<'_> {
         }
     }
 
-    /// Why a relay's delivery takes long, if it says so. A message that only waits for its turn at a receiver which
-    /// answers others is not stuck, and becomes late by its age. Any other reason names the message, or the setting
-    /// for a receiver that serves too few connections.
+    /// Returns a relay's explanation of why its delivery is slow, if that should be reported as a stuck delivery. An
+    /// explanation that names a message, or the setting for a receiver with too few connections, is always reported.
+    /// Any other is left out while the receiver is answering other messages: the message is then only queued, and is
+    /// reported as late once it is old enough.
     pub(super) fn reported_delay(&self, destination: DestinationNumber) -> Option<&str> {
         let delay = self.view.delay_of(DestinationKey {
             interface: self.interface.id,
@@ -81,7 +83,8 @@ impl Examination<'_> {
     }
 }
 
-/// True if a finding says why messages wait in a place. Held keys are found later, because they delay no head.
+/// Returns true if a finding already explains why messages wait at `place`. Held keys are not in `found` yet, which is
+/// fine because they delay no head.
 fn is_explained(found: &[Finding], place: DeadLetterPlace) -> bool {
     found
         .iter()

@@ -1,8 +1,8 @@
-//! Makes one problem of a dependency's outage: of the messages that wait for its circuit breaker, of its
-//! *casualties*, which have failed for good, and of its listed final rejections.
+//! Combines a dependency's outage into one problem. The problem covers the messages that wait for the circuit breaker,
+//! the *casualties* (messages that have failed permanently in the outage), and the listed final rejections.
 //!
 //! Each interface contributes its own part, so a caller's scope limits the counts and the reason as for any problem.
-//! Whether the outage goes on is known only when all parts are there; see [`conclude`].
+//! Whether the outage is still going on is known only when all parts are collected; see [`conclude`].
 
 use super::cause::Reason;
 use super::findings::{Examination, Finding, Member};
@@ -18,18 +18,20 @@ use ordo_core::{
 use ordo_wire::v1::{self, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Unresolved recent failures below which a dependency no longer counts as failing. Without this, a quiet one would stay
-/// critical after an operator has dealt with everything.
+/// Minimum number of unresolved recent failures for a dependency to count as failing. Without this, a dependency with
+/// no traffic would stay critical after an operator has resolved everything.
 const UNRESOLVED_MIN: usize = 10;
-/// Longest time for which tries that were under way put off a dependency's problem, in milliseconds.
+/// Maximum time for which a dependency's problem is postponed because earlier tries are still in flight, in
+/// milliseconds.
 const OPEN_TRIES_MS: u64 = 30_000;
-/// Unreleased messages of an interface among which such a try is looked for.
+/// Number of an interface's unreleased messages that are searched for a first try that is still in flight.
 const OPEN_TRIES_EXAMINED: usize = 20;
-/// The only stage of the interface in which the gateway stores refused frames.
+/// The name of the only stage of the interface in which the gateway stores refused frames.
 const REFUSED_STAGE: &str = "refused";
 
-/// The kinds of a dependency's problem. It has the last one that applies on any interface, and none while its messages
-/// have waited or been listed only briefly.
+/// The kinds that a dependency's problem can have, in ascending priority. The problem takes the highest kind that
+/// applies on any interface. That is `Unspecified`, meaning no problem, while messages have waited or been listed only
+/// briefly.
 const KINDS: [ProblemKind; 5] = [
     ProblemKind::Unspecified,
     ProblemKind::ManyRejections,
@@ -38,7 +40,8 @@ const KINDS: [ProblemKind; 5] = [
     ProblemKind::DependencyFailing,
 ];
 
-/// The casualties of all breakers, by interface. They are collected one breaker at a time.
+/// The messages that have failed permanently in outages, grouped by interface. They are collected one circuit breaker
+/// at a time, so that the machine thread is never blocked for long.
 #[derive(Default)]
 pub(crate) struct Casualties {
     unread: Vec<DependencyId>,
@@ -46,28 +49,33 @@ pub(crate) struct Casualties {
     failing: BTreeSet<DependencyId>,
 }
 
+/// A message that has failed permanently during an outage of a dependency.
 struct Casualty {
     at: DeadLetterKey,
     dependency: DependencyId,
-    /// True if it is among the failures for which its dependency counts as failing now.
+    /// True if this failure is one of those that make the dependency count as failing now.
     is_current: bool,
 }
 
-/// What only the finding about a dependency has.
+/// The extra data of a finding about a dependency's outage.
 #[derive(Clone, Debug)]
 pub(super) struct OutagePart {
     pub(super) dependency: DependencyId,
-    /// The reason of each of its messages, with true if that shows how the dependency fails now.
+    /// The failure reason of each message, with a flag that is true if the reason describes how the dependency is
+    /// failing now.
     pub(super) reasons: Vec<(Reason, bool)>,
-    /// The waiting messages. They become members if the dependency is failing.
+    /// The messages that wait for the circuit breaker. They are added to the finding's `members` if the dependency is
+    /// failing.
     excused: Vec<Member>,
-    /// The number of its listed final rejections. There can be a million, so they are not among the members.
+    /// Number of listed final rejections. There can be a million, so they are not among the finding's `members`.
     pub(super) rejections: u64,
-    /// The number of messages that are parked behind the keys that its casualties hold.
+    /// Number of messages parked behind keys that are held by messages which failed in this outage.
     pub(super) parked: u64,
-    /// The kind of problem that its waiting and its finally rejected messages make, unless open tries put that off.
+    /// The kind of problem that the waiting and finally rejected messages indicate. This kind takes effect only if no
+    /// interface has tries in flight that could disprove the outage.
     presumed_kind: ProblemKind,
-    /// True while tries that were under way may still pass, and show that those messages are bad.
+    /// True while first tries that began before the failures are still in flight. If they pass, the failed messages
+    /// were bad and there is no outage.
     has_open_tries: bool,
 }
 
@@ -83,7 +91,7 @@ impl Casualties {
         }
     }
 
-    /// Reads the next breaker. Returns false if there was none left.
+    /// Collects the failed messages of the next circuit breaker. Returns false if no breaker was left.
     pub(crate) fn read_next(&mut self, view: &LeaderView<'_>) -> bool {
         let Some(dependency) = self.unread.pop() else {
             return false;
@@ -113,7 +121,7 @@ impl Casualties {
     }
 }
 
-/// The findings of one interface in the making.
+/// One interface's outage findings under construction, by dependency.
 #[derive(Default)]
 struct Parts(BTreeMap<DependencyId, (Finding, OutagePart)>);
 
@@ -145,7 +153,8 @@ impl Parts {
 }
 
 impl Examination<'_> {
-    /// One finding for each dependency for which messages wait, or in whose outage some have failed.
+    /// Returns one finding for each dependency for which this interface has waiting, failed or finally rejected
+    /// messages.
     pub(super) fn outages(&self) -> impl Iterator<Item = Finding> {
         let interface = self.interface;
         let mut parts = Parts::default();
@@ -218,7 +227,7 @@ impl Examination<'_> {
         });
     }
 
-    /// True if a worker still has the first try of a message that reached the stage by the time `since`.
+    /// Returns true if a worker is still on the first try of a message that had reached this stage by the time `since`.
     fn has_open_tries(&self, place: DeadLetterPlace, since: WallTime) -> bool {
         let interface = self.interface;
         let later = (interface.watermark.0 + 1..).map(Sequence);
@@ -238,7 +247,7 @@ impl Examination<'_> {
 
     fn add_casualties(&self, parts: &mut Parts, casualties: &[Casualty]) {
         let interface = self.interface;
-        // A message that was retried in place and failed again is listed twice.
+        // Deduplicate: a message that was retried in place and failed again is in `casualties` twice.
         let mut unresolved: BTreeMap<DeadLetterKey, (&Casualty, u64, u64)> = casualties
             .iter()
             .filter(|casualty| {
@@ -276,7 +285,8 @@ impl Examination<'_> {
         }
     }
 
-    /// A new listing is no problem yet, because it is withdrawn if the tries that were under way pass.
+    /// Adds the interface's listed final rejections. A new listing is not reported yet, because it is withdrawn if the
+    /// tries that were in flight pass.
     fn add_rejections(&self, parts: &mut Parts) {
         let config = &self.interface.config;
         for (dependency, alarm) in &self.interface.final_rejections.alarms {
@@ -307,7 +317,8 @@ impl Examination<'_> {
         }
     }
 
-    /// Where and why an unresolved message failed. `None` if it is parked, and so follows the decision about its key.
+    /// Returns where and why an unresolved message failed. Returns `None` for a parked message, which is resolved
+    /// together with its key.
     fn failure_of(&self, at: DeadLetterKey) -> Option<(DeadLetterPlace, Reason)> {
         let interface = self.interface;
         let Some(dead_letter) = interface.dead_letters.get(at) else {
@@ -323,13 +334,14 @@ impl Examination<'_> {
     }
 }
 
-/// True where the JMS bridge or the gateway reports something by rejecting a message of its own.
+/// Returns true for an interface on which the JMS bridge or the gateway reports an event by rejecting a message of its
+/// own. Such rejections are not an outage.
 fn rejects_on_purpose(interface: &Interface) -> bool {
     interface.is_bridge_lock()
         || matches!(&interface.config.stages[..], [only] if only.name == REFUSED_STAGE)
 }
 
-/// Replaces a kind by another one, if that comes later in [`KINDS`].
+/// Sets `kind` to `other` if `other` comes later in [`KINDS`].
 fn raise(kind: &mut ProblemKind, other: ProblemKind) {
     let rank = |wanted: ProblemKind| KINDS.iter().position(|kind| *kind == wanted);
     if rank(other) > rank(*kind) {
@@ -337,10 +349,11 @@ fn raise(kind: &mut ProblemKind, other: ProblemKind) {
     }
 }
 
-/// Gives all findings about one dependency the same kind.
+/// Gives all findings about one dependency the same kind, and drops those that do not amount to a problem.
 ///
-/// For example, interface A has waited for a minute, B for a second, and C has only a casualty. All three belong to the
-/// failing dependency. Without A, the wait of B is no problem yet, and C has failed in an outage that is over.
+/// For example, interface A has waited for a minute, B for a second, and C only has a message that failed permanently.
+/// All three belong to the failing dependency. Without A, the wait of B is not a problem yet, and C's message failed in
+/// an outage that is over.
 pub(super) fn conclude(rows: &mut [Row]) {
     let findings = rows.iter().flat_map(|row| &row.findings);
     let parts = findings.filter_map(|finding| Some((finding.kind, finding.outage.as_deref()?)));
@@ -393,7 +406,8 @@ pub(super) fn conclude(rows: &mut [Row]) {
     }
 }
 
-/// The workers' prefix or the receiver's name, as one interface of a problem knows it. The state has only its hash.
+/// Recovers a dependency's name, which is the workers' prefix or the receiver's name, from one interface of the
+/// problem. The state stores only a hash of that name.
 pub(crate) fn dependency_name(
     dependency: DependencyId,
     problem: &v1::Problem,

@@ -10,32 +10,35 @@ use ordo_wire::v1::{self, Severity};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Interfaces that a problem names.
+/// Maximum number of example interfaces that a problem lists.
 const EXAMPLES_MAX: usize = 5;
 
-/// A problem without its reason and the fields about dead letters, which may have to be read from the store.
+/// A problem whose reason and dead letter fields are not filled in yet, because they may have to be read from the
+/// store.
 pub(crate) struct Listed {
     pub(crate) problem: v1::Problem,
-    /// The interface from which the reason comes. It is one of those that were grouped, and so in the caller's scope.
+    /// The interface that the reason comes from. This is one of the grouped interfaces, and therefore in the caller's
+    /// scope.
     pub(crate) interface: InterfaceId,
     pub(crate) reason: Reason,
     pub(crate) dependency: Option<DependencyId>,
 }
 
-/// How many messages of an outage have one reason, apart from numbers and ids.
+/// Counts the messages of an outage that have the same reason, ignoring numbers and ids.
 struct Tally<'a> {
     example: (&'a Row, &'a Finding, &'a Reason),
-    /// These count first, so that the casualties of an earlier outage do not hide the reason of the present one.
+    /// Number of messages whose failure is current. This count ranks first, so that failures from an earlier outage do
+    /// not hide the reason for the present one.
     current: u64,
     all: u64,
 }
 
-/// The findings with one id.
+/// Accumulates the findings that have the same problem id, across interfaces.
 struct Group<'a> {
-    /// The one whose reason is shown.
+    /// The finding whose reason is shown for the problem, with its interface.
     shown: (&'a Row, &'a Finding),
     examples: Vec<(&'a Row, &'a Finding)>,
-    /// The examples that have only messages of an outage.
+    /// Example findings whose counted messages all failed in an outage. They are shown only if `examples` is empty.
     examples_in_outage: Vec<(&'a Row, &'a Finding)>,
     in_outage: v1::OutageShare,
     first_name: &'a str,
@@ -52,7 +55,8 @@ struct Group<'a> {
     is_symptom: bool,
 }
 
-/// The worst `limit` problems of interfaces, which must be in order of their names, and the number of all.
+/// Groups the findings of `rows`, which must be sorted by name, into problems. Returns the `limit` worst problems, and
+/// the total number of problems.
 pub(crate) fn problems_of<'a>(
     rows: impl IntoIterator<Item = &'a Row>,
     only: Option<ProblemId>,
@@ -77,7 +81,7 @@ pub(crate) fn problems_of<'a>(
     (listed.collect(), groups.len())
 }
 
-/// Sums over interfaces.
+/// Sums the counters of these interfaces.
 pub(crate) fn totals_of(rows: &[&Row]) -> v1::InterfaceTotals {
     let mut totals = v1::InterfaceTotals::default();
     for row in rows {
@@ -100,7 +104,7 @@ pub(crate) fn totals_of(rows: &[&Row]) -> v1::InterfaceTotals {
 }
 
 impl Row {
-    /// The problem with this id, or else its worst one, for this interface alone.
+    /// Returns the problem with this id, or the worst problem if `id` is `None`, counting only this interface.
     pub(crate) fn problem(&self, id: Option<ProblemId>) -> Option<Listed> {
         let mut findings = self.findings.iter();
         let finding = findings.find(|finding| id.is_none_or(|id| id == finding.id))?;
@@ -133,7 +137,8 @@ impl<'a> Group<'a> {
     }
 
     fn add(&mut self, row: &'a Row, finding: &'a Finding) {
-        // A longer reason often quotes the shortest one, as the gateway does for interfaces that it did not try.
+        // Show the shortest reason. Longer ones often quote that one, as the gateway does for interfaces that were not
+        // tried.
         if let (Reason::Text(new), Reason::Text(shown)) = (&finding.reason, &self.shown.1.reason)
             && new.len() < shown.len()
         {
@@ -175,8 +180,8 @@ impl<'a> Group<'a> {
         self.since_ms = self.since_ms.into_iter().chain(since_ms).min();
     }
 
-    /// Lowest for the worst. The holds that an outage has caused come after the other problems of their severity. Among
-    /// equals, kinds that are causes have lower numbers than their symptoms.
+    /// Returns the sort key, which is lowest for the worst problem. Within a severity, holds caused by an outage come
+    /// last, and larger problems come first. Ties go by kind, whose numbers put causes before their symptoms.
     fn rank(&self) -> (Reverse<[u64; 5]>, v1::ProblemKind, ProblemId) {
         let finding = self.shown.1;
         let severity = finding.severity() as u64;

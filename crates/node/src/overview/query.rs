@@ -7,7 +7,7 @@ use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, InterfaceSort, InterfaceState, ProblemKind, Severity};
 
-/// A valid request for interfaces. The caller applies its prefix, offset and limit.
+/// A validated request to filter and sort interfaces. The caller applies the request's prefix, offset and limit.
 pub(crate) struct Query {
     request: v1::QueryInterfacesRequest,
     pub(crate) problem: Option<ProblemId>,
@@ -37,7 +37,7 @@ impl Query {
         })
     }
 
-    /// The matches among interfaces, which must be in order of their names, in the requested order.
+    /// Returns the rows that match the filters, in the requested order. `rows` must be sorted by name.
     pub(crate) fn select<'a>(&self, rows: impl Iterator<Item = &'a Row>) -> Vec<&'a Row> {
         let sort = self.request.sort();
         let descending = self.request.descending;

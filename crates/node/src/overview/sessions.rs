@@ -1,4 +1,5 @@
-//! Who is behind each stream of a worker or consumer. The leader's loops know such a stream only by its id.
+//! Records the caller's identity and address for each worker or consumer stream. The leader loops know a stream only by
+//! its session id.
 
 use crate::access::Caller;
 use crate::ids::SessionId;
@@ -6,20 +7,20 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The open streams. The limit on calls bounds their number.
+/// The open worker and consumer streams. The node's limit on concurrent calls bounds their number.
 #[derive(Default)]
 pub(crate) struct Sessions(Mutex<BTreeMap<SessionId, Session>>);
 
-/// The caller of a stream.
+/// The caller that opened a stream.
 #[derive(Clone)]
 pub(crate) struct Session {
     pub(crate) identity: Option<Arc<str>>,
     pub(crate) address: Option<IpAddr>,
-    /// Milliseconds since 1970.
+    /// When the stream was opened, in milliseconds since 1970.
     pub(crate) since_ms: u64,
 }
 
-/// Lists a stream until it is dropped.
+/// A guard that keeps a stream registered, and removes the entry when dropped.
 pub(crate) struct OpenSession<'a>(&'a Sessions, SessionId);
 
 impl Sessions {

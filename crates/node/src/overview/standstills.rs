@@ -1,9 +1,9 @@
-//! Times how long the oldest due message of each stage pipeline and destination has not moved, whatever the cause, and
-//! how long each stage and receiver has had old messages.
+//! Measures how long the head message of each stage pipeline and destination has not moved, whatever the cause, and how
+//! long each stage and receiver has had old messages.
 //!
-//! Every node samples its own state, so neither an election nor a client that reconnects resets a time. An intended
-//! wait, such as a hold, only stops it. A node that has not watched, as after its start, begins with the time that the
-//! state records for the last progress.
+//! Every node samples its own state, so neither an election nor a client's reconnect resets these timers. A head is
+//! *due* unless it waits on purpose, as under a hold, and such a wait only pauses its timer. A node without an earlier
+//! sample, as after its start, begins from the last progress that the state records.
 //!
 //! Lateness is timed for each stage or receiver, not for each interface. If a receiver of 25,000 quiet interfaces is
 //! five and a half minutes behind, each message is late for only 30 s, but the receiver always has late messages.
@@ -15,27 +15,29 @@ use crate::leader::LeaderView;
 use ordo_core::{DependencyId, Interface, InterfaceId, Sequence};
 use std::sync::Arc;
 
-/// Messages are late once they have been old for this fraction of `late_after_ms` more: by default for a minute.
+/// Lateness is reported once a stage or receiver has had old messages for `late_after_ms` divided by this number: by
+/// default, for a minute.
 const FURTHER_DIVISOR: u64 = 5;
-/// Time for which a stage or receiver counts as moving after it has finished a head.
+/// How long a stage or receiver counts as making progress after it has finished a head message.
 const MOVING_MS: u64 = 60_000;
 
-/// One sample.
+/// One sample of how long head messages have waited, from which stuck and late messages are detected.
 pub(crate) struct Standstills {
     late_after_ms: u64,
-    /// The time of the sample, by a steady clock that the next three maps use too.
+    /// The time of the sample on a monotonic clock, in milliseconds. `late_since`, `moved_at` and `moved_slowly_at` use
+    /// the same clock.
     at_ms: u64,
-    /// Since when a stage or receiver has had a due head older than `late_after_ms` in every sample.
+    /// For each stage or receiver, the time since which every sample has found a due head older than `late_after_ms`.
     late_since: FixedMap<DependencyId, u64>,
-    /// When a stage or receiver last finished a head.
+    /// When each stage or receiver last finished a head message.
     moved_at: FixedMap<DependencyId, u64>,
-    /// When it last finished a head that had waited for half of `late_after_ms`.
+    /// When each stage or receiver last finished a head message that had waited for at least half of `late_after_ms`.
     moved_slowly_at: FixedMap<DependencyId, u64>,
     /// The interfaces with waiting messages. `None` until an interface has been sampled.
     interfaces: Option<FixedMap<InterfaceId, Watched>>,
 }
 
-/// One interface in a sample.
+/// The sampled head messages of one interface.
 struct Watched {
     heads: Vec<TimedHead>,
     watermark: Sequence,
@@ -44,19 +46,20 @@ struct Watched {
 
 struct TimedHead {
     head: Head,
-    /// Time for which it has been due without moving.
+    /// Milliseconds for which this message has been at the head and due, not counting intended waits.
     still_ms: u64,
     released_ms: u64,
-    /// If it is due: its age, and the stage or receiver that has delayed it.
+    /// The message's age in milliseconds, and the stage or receiver that has delayed it most; `None` during an intended
+    /// wait.
     delay: Option<(u64, DependencyId)>,
 }
 
-/// A sample in the making.
+/// Builds the next sample from the previous one, one interface at a time.
 pub(crate) struct Sampling {
     earlier: Arc<Standstills>,
-    /// Time since the earlier sample.
+    /// Milliseconds since the previous sample.
     elapsed_ms: u64,
-    /// This node was up to date at the earlier sample, so whatever has moved did so since then.
+    /// True if this node was caught up at the previous sample, so that any message that has moved did so since then.
     has_watched: bool,
     pub(crate) sample: Standstills,
 }
@@ -79,8 +82,9 @@ impl Standstills {
         }
     }
 
-    /// The heads that are due and have not moved for too long, each with that time. A head is left out if it only waits
-    /// for its turn, which shows in other messages that get through after a long wait.
+    /// Returns the due heads that have not moved for `late_after_ms`, each with that time in milliseconds. A head is
+    /// left out if its stage or receiver is finishing other messages after long waits, which shows that the head is
+    /// only queued.
     pub(super) fn stuck(
         &self,
         interface: &Interface,
@@ -97,7 +101,8 @@ impl Standstills {
         })
     }
 
-    /// The due heads that are too old, if their stage or receiver has had such heads for long enough.
+    /// Returns the due heads that are older than `late_after_ms`, if the stage or receiver that delayed them has had
+    /// such old heads for long enough.
     pub(super) fn late(
         &self,
         interface: &Interface,
@@ -128,7 +133,7 @@ impl Standstills {
         Some(heads.find(|timed| timed.head == head)?.still_ms)
     }
 
-    /// What is known about a head `elapsed_ms` after this sample.
+    /// Returns what this sample says about a head's past, as of `elapsed_ms` after the sample was taken.
     fn observed(&self, interface: &Interface, head: Head, elapsed_ms: u64) -> Observed {
         let watched = self.watched(interface.id);
         let released = watched.filter(|watched| head.sequence <= watched.watermark);

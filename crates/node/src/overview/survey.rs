@@ -1,4 +1,5 @@
-//! A copy of what lists and problems need of each interface, from which any thread can filter, sort and group.
+//! A *survey* is a copy of the data that interface lists and problem reports need from each interface. Any thread can
+//! filter, sort and group the copy, without blocking the machine thread.
 
 use super::cause::{ProblemId, severity_of};
 use super::findings::{Examination, Finding, Member};
@@ -18,35 +19,37 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time for which callers share a survey.
+/// How long a survey is cached and shared among callers.
 const VALID_FOR: Duration = Duration::from_secs(2);
-/// Findings after which the remaining interfaces get only [`GROUPS_MIN`] groups of dead letters each.
+/// Once a survey has this many findings, each remaining interface reports at most [`GROUPS_MIN`] groups of dead
+/// letters.
 const FINDINGS_MANY: usize = 200_000;
 const GROUPS_MIN: usize = 4;
 
-/// All interfaces. They are examined in slices, so not at one applied index.
+/// A summary of all interfaces and their problems. Interfaces are examined in time slices, so the rows are not from one
+/// applied index.
 pub(crate) struct Survey {
-    /// By name.
+    /// One row for each interface, sorted by name.
     pub(crate) rows: Vec<Row>,
-    /// When it began, in milliseconds since 1970.
+    /// When the survey began, in milliseconds since 1970.
     pub(crate) at_ms: u64,
     began: Instant,
-    /// [`LeaderView::decision_count`] when it began.
+    /// The value of [`LeaderView::decision_count`] when the survey began.
     decision_count: u64,
     dead_letters_allowed: u64,
     findings: usize,
     standstills: Arc<Standstills>,
-    /// To be set before the first interface is added.
+    /// The messages that have failed in outages. Must be set before the first interface is added.
     pub(crate) casualties: Casualties,
 }
 
-/// One interface.
+/// The summary of one interface in a survey.
 pub(crate) struct Row {
     pub(crate) id: InterfaceId,
     pub(super) incarnation: Incarnation,
     pub(crate) name: Arc<str>,
     pub(crate) config: Arc<InterfaceConfig>,
-    /// The removed stages that it still needs.
+    /// Stages that were removed from the configuration, but that messages or dead letters still need.
     pub(super) removed_stages: Box<[StageNumber]>,
     pub(super) is_forwarding: bool,
     pub(super) is_first_sequence_pending: bool,
@@ -55,14 +58,15 @@ pub(crate) struct Row {
     pub(super) dead_letters: u64,
     pub(crate) parked: Parked,
     pub(super) activity: Activity,
-    /// When its oldest undelivered message was accepted, in milliseconds since 1970.
+    /// When the interface's oldest undelivered message was accepted, in milliseconds since 1970.
     pub(crate) oldest_at_ms: Option<u64>,
-    /// Worst first, once they are identified.
+    /// The interface's findings. `identify` sorts them worst first.
     pub(super) findings: Vec<Finding>,
 }
 
 impl Survey {
-    /// Begins a survey. The cluster's cap halts interfaces with more than `dead_letters_allowed` dead letters.
+    /// Begins a survey. The cluster-wide dead letter cap halts interfaces with more than `dead_letters_allowed` dead
+    /// letters.
     pub(crate) fn new(
         view: &LeaderView<'_>,
         dead_letters_allowed: u64,
@@ -80,7 +84,7 @@ impl Survey {
         }
     }
 
-    /// Adds the next interface by name.
+    /// Examines an interface and appends its row. Interfaces must be added in order of their names.
     pub(crate) fn add(&mut self, interface: &Interface, view: &LeaderView<'_>) {
         let groups_max = if self.findings < FINDINGS_MANY {
             DEAD_LETTER_GROUPS_LISTED
@@ -99,7 +103,8 @@ impl Survey {
         self.rows.push(row);
     }
 
-    /// Completes the survey. This needs no state, and is for another thread.
+    /// Completes the survey: merges outages across interfaces, and assigns problem ids. This does not read the state,
+    /// so it can run off the machine thread.
     pub(crate) fn finish(mut self) -> Self {
         self.casualties = Casualties::default();
         conclude(&mut self.rows);
@@ -107,13 +112,15 @@ impl Survey {
         self
     }
 
-    /// Returns true if it began after the time `asked`, or shortly before that with no decision since.
+    /// Returns true if this survey is fresh enough for a request made at `asked`. The survey must have begun after the
+    /// request, or less than `VALID_FOR` earlier with no change in `decision_count` since.
     pub(crate) fn is_valid(&self, asked: Instant, decision_count: u64) -> bool {
         asked < self.began
             || (self.decision_count == decision_count && asked < self.began + VALID_FOR)
     }
 
-    /// The numbers of problems and of affected interfaces, for every kind. The last count is that of oversized messages.
+    /// Counts the problems and the affected interfaces for each kind of problem. An extra last element counts senders
+    /// that were refused for oversized messages.
     pub(crate) fn counts(&self) -> Vec<ProblemCount> {
         let kinds = (1..=i32::MAX).map_while(|number| ProblemKind::try_from(number).ok());
         let empty = |kind| ProblemCount {
@@ -149,7 +156,7 @@ impl Survey {
         counts
     }
 
-    /// The numbers of held keys, by what has caused their holds.
+    /// Counts the held keys, split by whether a rejection or another failure began the hold.
     pub(crate) fn key_holds(&self) -> KeyHoldCounts {
         let mut counts = KeyHoldCounts::default();
         let findings = self.rows.iter().flat_map(|row| &row.findings);
@@ -233,26 +240,26 @@ impl Row {
             .sort_by_key(|finding| Reverse(finding.severity()));
     }
 
-    /// The severity of its worst problem.
+    /// Returns the severity of the interface's worst problem.
     pub(super) fn severity(&self) -> Severity {
         let worst = self.findings.first();
         worst.map_or(Severity::Unspecified, Finding::severity)
     }
 
-    /// The messages that a problem counts in this interface, in order.
+    /// Returns the messages of this interface that a problem counts, in sorted order.
     pub(crate) fn members(&self, id: ProblemId) -> &[Member] {
         let finding = self.findings.iter().find(|finding| finding.id == id);
         finding.map_or(&[], |finding| &finding.members)
     }
 
-    /// The dependency of a problem that counts final rejections in this interface.
+    /// Returns a problem's dependency, if the problem counts final rejections in this interface.
     pub(crate) fn rejecting_dependency(&self, id: ProblemId) -> Option<DependencyId> {
         let finding = self.findings.iter().find(|finding| finding.id == id)?;
         let part = finding.outage.as_ref()?;
         (part.rejections > 0).then_some(part.dependency)
     }
 
-    /// Number of its problems.
+    /// Returns the number of the interface's problems.
     pub(crate) fn problem_count(&self) -> usize {
         self.findings.len()
     }

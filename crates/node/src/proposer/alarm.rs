@@ -1,4 +1,4 @@
-//! A timer for parts of a millisecond.
+//! A timer with sub-millisecond precision.
 
 use ordo_storage::Driver;
 #[cfg(target_os = "linux")]
@@ -12,18 +12,19 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep_until};
 
-/// Wakes its task at a time. Tokio's timers are up to a millisecond late, and a message waits for five entries.
+/// A precise one-shot timer. Tokio's timers fire up to a millisecond late, which adds up because a message's path can
+/// include five log entries.
 pub(super) struct Alarm {
-    /// A timer's descriptor is read like a pipe's.
+    /// A Linux `timerfd`, which Tokio can read like a pipe. If `None`, Tokio's own timer is used.
     timer: Option<pipe::Receiver>,
     set_to: Option<Instant>,
 }
 
 impl Alarm {
-    /// Without threads, as in simulations, time is the runtime's.
+    /// Creates the timer. With `Driver::Tasks`, as in simulations, the runtime's clock is used instead of a `timerfd`.
     pub fn new(driver: Driver) -> Self {
         let timer = match driver {
-            // Without it, everything is only a little later.
+            // Failure is harmless: the fallback to Tokio's timer only fires a little later.
             Driver::Threads => timer().ok(),
             Driver::Tasks => None,
         };
@@ -55,7 +56,7 @@ fn timer() -> io::Result<pipe::Receiver> {
 
 #[cfg(target_os = "linux")]
 fn set(timer: &pipe::Receiver, left: Duration) -> io::Result<()> {
-    // 0 would stop it.
+    // A duration of 0 would disarm the timer.
     let left = left.max(Duration::from_nanos(1));
     let time = Itimerspec {
         it_interval: Timespec::default(),

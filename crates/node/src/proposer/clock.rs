@@ -5,24 +5,24 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Most time that counts between two looks at the clock: a process that was stopped for an hour, or a clock that
-/// jumped, must not end every period at once.
+/// Maximum by which cluster time advances between two readings of the clock. A process that was stopped for an hour, or
+/// a clock that jumped, must not expire every lease and hold at once.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
-/// The value of the term's first entry as applied, plus this leader's monotonic time since. Stands still while this
-/// node does not lead, or can't be sure that it does.
+/// The leader's clock for cluster time: the state's time when the term's first entry was applied, plus the monotonic
+/// time since. The clock stands still while this node is not the leader, or has no quorum lease.
 #[derive(Debug, Default)]
 pub struct ClusterClock(Mutex<Reading>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Reading {
     time: ClusterTime,
-    /// Time at which `time` was read; `None` while the clock stands still.
+    /// The instant that `time` corresponds to; `None` while the clock is stopped.
     at: Option<Instant>,
 }
 
 impl ClusterClock {
-    /// Resets the time: what this node counted in an earlier term, and never wrote into the log, means nothing.
+    /// Resets the clock to 0. Time that this node counted in an earlier term, and never wrote to the log, is void.
     pub(super) fn clear(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Reading::default();
     }
@@ -34,7 +34,7 @@ impl ClusterClock {
         reading.at = Some(Instant::now());
     }
 
-    /// Continues from where the clock was stopped.
+    /// Restarts a stopped clock at the time that it last showed.
     pub(super) fn resume(&self) {
         let mut reading = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         reading.at.get_or_insert_with(Instant::now);
@@ -45,7 +45,8 @@ impl ClusterClock {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).at = None;
     }
 
-    /// The current cluster time. The leader reads it several times a second, so that hardly anything is cut off.
+    /// Advances the clock by at most `STEP_MAX`, and returns the current cluster time. The leader calls this several
+    /// times a second, so the cap rarely applies.
     #[must_use]
     pub fn now(&self) -> ClusterTime {
         let mut reading = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -58,7 +59,7 @@ impl ClusterClock {
             reading.time = reading
                 .time
                 .after_ms(u64::try_from(whole.as_millis()).unwrap_or(u64::MAX));
-            // The fraction of a millisecond is kept for the next look, unless time was cut off.
+            // Carry the fraction of a millisecond over to the next reading, unless the step was capped.
             reading.at = Some(if passed > STEP_MAX { now } else { at + whole });
         }
         reading.time

@@ -1,4 +1,5 @@
-//! This node's leadership: as the proposer's task keeps it, and as the rest of the node sees it.
+//! This node's leadership: the proposer task's internal state, the status that the rest of the node sees, and the
+//! quorum lease.
 
 use ordo_storage::LeaderId;
 use ordo_wire::lease::BootClock;
@@ -7,28 +8,30 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// One run of one leader; every ingest stream belongs to one.
+/// Identifies a *run*: a series of entries that one leader numbers consecutively, and that ends when an entry is lost.
+/// Every ingest stream belongs to one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RunId {
     /// The Raft term.
     pub term: u64,
-    /// The run within it.
+    /// The number of the run within the term.
     pub run: u64,
 }
 
-/// This node's part in leadership.
+/// Whether this node is the leader, as published to the rest of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeadershipStatus {
-    /// Another node leads, or none.
+    /// Another node is the leader, or there is no leader.
     Following,
-    /// Elected; the term's first entry is not applied yet, so nothing opens.
+    /// This node was elected, but accepts no client streams until the term's first entry is applied.
     Opening,
-    /// This node leads.
+    /// This node is the leader, and accepts client streams.
     Leading {
         /// The current run.
         run: RunId,
-        /// The first run of this period of leadership. If it changes, the node has stopped leading and started again.
-        /// The leader's loops have then forgotten the existing client streams, so those streams must end.
+        /// The first run of this period of leadership. A change of this value means that the node has stopped leading
+        /// and started again. The leader's loops have then forgotten the existing client streams, so those streams must
+        /// end.
         first: RunId,
     },
     /// The node is stopping.
@@ -36,7 +39,7 @@ pub enum LeadershipStatus {
 }
 
 impl LeadershipStatus {
-    /// The run, while streams may be open.
+    /// Returns the current run; `None` unless this node is the leader and is open to client streams.
     #[must_use]
     pub const fn run(self) -> Option<RunId> {
         match self {
@@ -45,7 +48,8 @@ impl LeadershipStatus {
         }
     }
 
-    /// The first run since this node opened to clients, while streams may be open.
+    /// Returns the first run since this node opened to clients; `None` unless this node is the leader and is open to
+    /// client streams.
     #[must_use]
     pub const fn first_run(self) -> Option<RunId> {
         match self {
@@ -55,35 +59,36 @@ impl LeadershipStatus {
     }
 }
 
-/// This node's part in leadership as the proposer's task keeps it.
+/// The proposer task's internal leadership state.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Leadership {
-    /// Another node leads, or none.
+    /// Another node is the leader, or there is no leader.
     Follower,
-    /// Elected: the term's first entry waits for a quorum to acknowledge this leader, but not longer than `opens_by`.
+    /// This node was elected. The term's first entry is submitted once a quorum acknowledges this leader, or at
+    /// `opens_by` at the latest.
     Elected { lead: Lead, opens_by: Instant },
-    /// The first entry is on its way. Should it be lost, the next one waits as the first did.
+    /// The term's first entry is in flight. If that entry is lost, the state returns to `Elected`.
     Opening { lead: Lead, opens_by: Instant },
-    /// The first entry is applied: streams may be open.
+    /// The term's first entry is applied, and client streams are accepted.
     Leading(Lead),
-    /// No quorum has acknowledged this node for long, so that all streams were ended, though consensus still considers
-    /// this node the leader. It leads again, in a later run than the last one, once a quorum does.
+    /// No quorum has acknowledged this node for too long, so all streams were closed, although openraft still considers
+    /// the node the leader. After the next acknowledgement by a quorum, the node resumes with the run after `last`.
     SteppedDown { leader: LeaderId, last: RunId },
 }
 
-/// A leader and its numbering of entries.
+/// One uninterrupted period in which this node is the leader, with the position of its latest entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lead {
     pub(super) leader: LeaderId,
     pub(super) run: RunId,
-    /// The first run of this lead.
+    /// The first run of this period of leadership.
     pub(super) first: RunId,
-    /// The last entry's number in the run.
+    /// The number of the last entry submitted in the current run; 0 if there is none yet.
     pub(super) n: u64,
 }
 
 impl Lead {
-    /// What the rest of the node sees of it once it is open.
+    /// Returns the status to publish once this leader is open to clients.
     pub(super) const fn status(&self) -> LeadershipStatus {
         LeadershipStatus::Leading {
             run: self.run,
@@ -93,7 +98,8 @@ impl Lead {
 }
 
 impl Leadership {
-    /// The lead, whether or not it has opened; `None` for a follower and for a leader that has stepped down.
+    /// Returns the current period of leadership, whether or not it is open to clients yet. Returns `None` for a
+    /// follower, and for a leader that has stepped down.
     pub(super) const fn lead(&self) -> Option<&Lead> {
         match self {
             Self::Elected { lead, .. } | Self::Opening { lead, .. } | Self::Leading(lead) => {
@@ -103,7 +109,7 @@ impl Leadership {
         }
     }
 
-    /// As [`Leadership::lead`], to number an entry or to begin a run.
+    /// The mutable version of [`Leadership::lead`], used to number an entry or to begin a run.
     pub(super) const fn lead_mut(&mut self) -> Option<&mut Lead> {
         match self {
             Self::Elected { lead, .. } | Self::Opening { lead, .. } | Self::Leading(lead) => {
@@ -119,30 +125,33 @@ impl Leadership {
     }
 }
 
-/// Returns the age of a quorum's last acknowledgement; `None` if there was none.
+/// A callback that returns the time since a quorum last acknowledged this leader; `None` if no quorum has.
 pub type QuorumAge = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
 
-/// Time in which this node acts as the leader after a quorum's acknowledgement: followers normally grant no vote for
-/// that long. A restarted follower does, so no guarantee rests on it; see `raft/confirmations.rs`.
+/// The period after a quorum's acknowledgement in which this node acts as the leader, because followers normally grant
+/// no vote during that time. A restarted follower may vote earlier, so no guarantee depends on this lease; see
+/// `raft/confirmations.rs`.
 pub struct QuorumLease {
     term: OnceLock<(Duration, QuorumAge)>,
     awake: Awake,
 }
 
-/// Detects that the machine was suspended. An acknowledgement's age is counted by a clock that stands still then, while
-/// followers elect another leader: older acknowledgements are worth nothing afterwards.
+/// Detects that the machine was suspended. The clock that measures an acknowledgement's age stops during a suspension,
+/// while the followers may elect another leader. Acknowledgements from before a suspension must therefore be ignored.
 struct Awake {
     clock: BootClock,
     seen: Mutex<Seen>,
 }
 
+/// The machine's total time in suspension, as of the last suspension that was detected.
 struct Seen {
     suspended: Duration,
-    /// Time at which the last suspension was noticed.
+    /// When the last suspension was detected; `None` if there was none.
     woken: Option<Instant>,
 }
 
-/// Shortest time that counts as a suspension: the clocks can't be read more exactly. No lease is this short.
+/// Shortest gap between the clocks that counts as a suspension, since they cannot be compared more precisely. No lease
+/// is this short.
 const SUSPENSION_MIN: Duration = Duration::from_millis(10);
 
 impl Awake {
@@ -157,7 +166,7 @@ impl Awake {
         }
     }
 
-    /// Time for which the machine has been awake, as far as was noticed.
+    /// Returns the time since the last suspension was detected, or `Duration::MAX` if there was none.
     fn awake_for(&self) -> Duration {
         let suspended = self.clock.suspended();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -177,7 +186,7 @@ impl fmt::Debug for QuorumLease {
 }
 
 impl QuorumLease {
-    /// Creates a lease that a suspension of the machine, as `clock` shows it, ends.
+    /// Creates a quorum lease that becomes invalid whenever `clock` shows that the machine was suspended.
     #[must_use]
     pub fn new(clock: BootClock) -> Self {
         Self {
@@ -186,7 +195,7 @@ impl QuorumLease {
         }
     }
 
-    /// Sets how long an acknowledgement is good for, and the source of the last one's age.
+    /// Sets the length of the lease, and the callback that returns the age of the quorum's last acknowledgement.
     pub fn connect(&self, lease: Duration, age: QuorumAge) {
         // A node has only one proposer task, so this is called once. A second call would be ignored.
         let _ = self.term.set((lease, age));

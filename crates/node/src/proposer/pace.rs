@@ -1,25 +1,26 @@
-//! How soon an entry may follow others that is not full.
+//! Paces the submission of log entries that are not full.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Commands in an entry at which waiting for others pays most. Average and sum over so many entries.
+/// Number of commands per entry at which pacing reaches the longest interval. Also the number of entries over which the
+/// moving average of commands is taken.
 const MANY: u32 = 8;
-/// Longest time between two such entries.
+/// Maximum interval that pacing imposes between two entries.
 const APART_MAX: Duration = Duration::from_millis(3);
-/// Time that entries may be ahead of this on average.
+/// The burst allowance: how far entries may run ahead of their paced schedule before one has to wait.
 const AHEAD: Duration = Duration::from_millis(10);
 
-/// Limits how many entries go out that are not full: each costs three nodes the same, whatever it holds. Under a steady
-/// load commands gather a little longer, which halves the cost, and since less waits for a core they are through as soon.
-/// Those of a lone message do not wait.
+/// A rate limiter for entries that are not full, because an entry has a fixed cost on every node, whatever it holds.
+/// Under steady load, commands accumulate a little longer. That halves the cost without adding latency, since less work
+/// waits for a CPU core. The entries of a lone message fit in the burst allowance, and do not wait.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Time that an entry is on its way: a moving average.
+    /// Moving average of the time from submitting an entry until it is applied.
     took: Duration,
-    /// Commands in the last entries: [`MANY`] times a moving average.
+    /// Moving average of the number of commands per entry, multiplied by [`MANY`].
     commands: u32,
-    /// Time at which the next entry is due on average.
+    /// The time of the next entry in the paced schedule. The entry may be submitted up to `BURST_ALLOWANCE` earlier.
     due: Instant,
 }
 
@@ -32,23 +33,24 @@ impl Pace {
         }
     }
 
-    /// Time to wait at `now` before an entry that is not full.
+    /// Returns how long an entry that is not full must wait, counted from `now`.
     pub fn wait(&self, now: Instant) -> Duration {
         let early = self.due.saturating_duration_since(now);
         early.saturating_sub(AHEAD)
     }
 
-    /// Notes that an entry with so many commands went out. The next one follows when that one has probably arrived, and
-    /// after up to twice that time where it will have gathered many commands.
+    /// Records that an entry with this many commands was submitted. The next entry is scheduled one average commit
+    /// latency later, or up to twice that if recent entries had many commands.
     pub fn sent(&mut self, now: Instant, commands: usize) {
         let commands = u32::try_from(commands).unwrap_or(MANY).min(MANY);
         self.commands = self.commands - self.commands / MANY + commands;
         let apart = self.took + self.took * self.commands / (MANY * MANY);
-        // Full entries don't ask: however many there were, the next command waits no longer than after one.
+        // Full entries bypass pacing, and must not build up a debt. After any number of them, the next command waits
+        // for one interval at most.
         self.due = self.due.clamp(now, now + AHEAD) + apart.min(APART_MAX);
     }
 
-    /// Notes how long an entry was on its way.
+    /// Records how long an entry took from submission until it was applied.
     pub fn applied(&mut self, took: Duration) {
         self.took = (self.took * 7 + took) / 8;
     }

@@ -3,39 +3,39 @@
 use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
 use ordo_core::{DestinationNumber, InterfaceId, MessageId, PrefixKey, StageNumber, Turn};
 
-/// Identifies a proposal made by the loops.
+/// Identifies a proposal made by the leader loops, so that its result reaches the code that waits for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tag {
-    /// Losses, in the order of the commands.
+    /// `Loss` commands. Lists the assignment that each one is about, in the order of the commands.
     Losses(Vec<(MessageRef, StageNumber, Turn)>),
-    /// Probes of suspended stages, and messages whose stages' deadlines have passed.
+    /// Commands that probe suspended stages, or fail deferred messages whose deadlines have passed.
     Stages,
-    /// A grant.
+    /// A `Grant` of this destination to this subscription.
     Grant(DestinationKey, SubscriptionKey),
-    /// The end of one.
+    /// A `GrantEnd` for this destination.
     GrantEnd(DestinationKey),
     /// A change of the owner of a prefix.
     GrantPrefix(PrefixKey),
-    /// Positions that a consumer's stream has presented.
+    /// Commands that record the receiver positions reported on one consumer stream.
     Positions {
-        /// The stream.
+        /// The consumer's stream.
         session: SessionId,
-        /// True if one of them confirms a gap.
+        /// True if one of the positions confirms that the receiver has lost messages.
         has_gap: bool,
     },
-    /// The end of the time for which an interface, or one of its destinations, was held.
+    /// Commands that end an expired failure hold or multipart order of this interface.
     TimeUp(InterfaceId, Period),
-    /// Work that earlier entries have left.
+    /// `Continue` commands, for work that earlier entries have left over.
     Continue,
 }
 
-/// What ends by itself, in an interface.
+/// A hold or multipart order of an interface that expires after a time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Period {
-    /// The hold of its first unreleased message.
+    /// The failure hold on the interface's first unreleased message.
     Message,
-    /// The hold of a destination's head.
+    /// The failure hold on this destination's head.
     Delivery(DestinationNumber),
-    /// The time in which a producer may finish an order.
+    /// The time within which a producer must finish this multipart order.
     Order(MessageId),
 }

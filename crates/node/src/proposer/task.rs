@@ -25,30 +25,31 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, field};
 
-/// Most bytes in an entry that combines several proposals. A larger proposal gets an entry of its own.
+/// Maximum size in bytes of an entry that combines several proposals. A larger proposal gets an entry of its own.
 const ENTRY_BYTES: usize = 32 * 1024;
-/// Most commands in an entry that combines several proposals.
+/// Maximum number of commands in an entry that combines several proposals.
 const ENTRY_COMMANDS: usize = 1_024;
-/// Most entries on their way at once.
+/// Maximum number of entries in flight, that is, submitted but not yet applied.
 const IN_FLIGHT: usize = 48;
-/// Below this number of entries on their way, waiting commands go out as soon as [`Pace`] lets them. Otherwise they gather
-/// until they fill an entry.
+/// While fewer entries than this are in flight, queued commands are submitted as soon as [`Pace`] allows. Otherwise
+/// they accumulate until they fill an entry.
 const IN_FLIGHT_EAGER: usize = 2;
-/// Most bytes on their way at once; a single entry may be larger.
+/// Maximum number of bytes in flight. A single entry may be larger.
 const IN_FLIGHT_BYTES: usize = 16 * 1024 * 1024;
 /// Interval at which the task checks the quorum lease, advances cluster time, and submits an empty entry if one is due.
 const TICK: Duration = Duration::from_millis(200);
 /// Idle time after which the leader submits an empty entry while a deadline in cluster time is pending. The check may
 /// come one tick late, and the log must still record the time at least once per second.
 const ENTRY_EVERY: Duration = Duration::from_millis(700);
-/// Time that the term's first entry waits for a quorum to acknowledge the new leader: consensus refuses it before.
+/// Maximum time that a new leader waits for a quorum's acknowledgement before submitting the term's first entry. Until
+/// that acknowledgement, openraft refuses writes.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(1);
-/// Pause after a proposal was refused while this node still leads, as happens during a leadership transfer.
+/// Backoff after an entry was refused while this node is still the leader, as happens during a leadership transfer.
 const HOLD: Duration = Duration::from_millis(50);
 /// Number of lease periods without a quorum's acknowledgement after which a leader steps down and ends its streams. By
 /// then the other nodes have elected a new leader if they can, and a client with an idle stream would never notice.
 const STEP_DOWN_LEASES: u32 = 4;
-/// Time that a stopping node waits for the entries that it has sent.
+/// How long a node that is shutting down waits for its entries in flight.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 /// Number of low bits of a run number that count a leader's runs. The high bits hold the leader's node id.
 ///
@@ -60,45 +61,46 @@ const _: () = assert!(ENTRY_BYTES <= IN_FLIGHT_BYTES);
 const _: () = assert!(IN_FLIGHT_EAGER <= IN_FLIGHT);
 const _: () = assert!(ENTRY_EVERY.as_millis() + TICK.as_millis() <= 1_000);
 
-/// Error that left an entry without replies.
+/// Why a submitted entry got no replies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubmitError {
-    /// It was refused before it was appended.
+    /// The entry was refused without being appended, because this node is not the leader.
     NotLeader {
-        /// The leader's public address, where known.
+        /// The leader's public address, if known.
         leader: Option<String>,
     },
-    /// It was appended, but may not stay in the log.
+    /// The entry was appended, but may or may not be committed.
     Unknown,
-    /// Consensus has stopped; it was not appended.
+    /// Consensus has stopped, and the entry was not appended.
     Stopped,
 }
 
-/// An entry on its way: resolves once it is applied.
+/// A future for an entry in flight, which resolves once the entry is applied or has failed.
 pub type Submitted = BoxFuture<'static, Result<Vec<Reply>, SubmitError>>;
 
 /// Identifies a leader in consensus.
 pub type LeaderId = ordo_storage::LeaderId;
 
-/// The consensus below the proposer.
+/// The consensus layer, as the proposer uses it.
 pub trait Replicate: Send + Sync + 'static {
-    /// Hands an entry over, to be appended only if this node still leads as `leader`. Entries are appended in the
-    /// order of the calls.
+    /// Submits an entry, to be appended only if this node is still the leader with the id `leader`. Entries are
+    /// appended in the order of the calls.
     fn submit(&self, data: Bytes, leader: LeaderId) -> impl Future<Output = Submitted> + Send;
-    /// The id as which this node leads; `None` while it does not.
+    /// Returns this node's leader id, or `None` while it is not the leader.
     fn leading(&self) -> Option<LeaderId>;
-    /// Waits until [`Replicate::leading`] may have changed. If `quorum` is true, it also returns as soon as a quorum
+    /// Waits until [`Replicate::leading`] may have changed. If `quorum` is true, the wait also ends as soon as a quorum
     /// may have acknowledged this leader.
     fn changed(&mut self, quorum: bool) -> impl Future<Output = ()> + Send;
-    /// Time for which a quorum's acknowledgement of this leader is good, and the source of the last one's age.
+    /// Returns the length of the quorum lease, and a callback that gives the age of the quorum's last acknowledgement.
     fn quorum_lease(&self) -> (Duration, QuorumAge);
 }
 
-/// The leader's loops as the proposer uses them.
+/// The interface through which the proposer notifies the leader loops.
 pub trait LoopsLink: Send + Sync + 'static {
-    /// This node leads in `term`: the term's first entry is applied. Answers with the state's cluster time.
+    /// Tells the loops that this node is the leader in `term`, and that the term's first entry is applied. Resolves to
+    /// the state's cluster time.
     fn lead(&self, term: u64) -> impl Future<Output = Option<ClusterTime>> + Send;
-    /// This node no longer leads.
+    /// Tells the loops that this node is no longer the leader.
     fn follow(&self);
     /// Passes on the result of a proposal that the loops made.
     fn proposed(&self, tag: Tag, result: Proposed);
@@ -124,7 +126,7 @@ impl ProposerTask {
         }
     }
 
-    /// Proposes until `stop` is cancelled, then waits a few seconds for entries on their way.
+    /// Submits proposals until `stop` is canceled, and then waits a few seconds for the entries in flight.
     pub async fn run<R: Replicate, L: LoopsLink>(
         self,
         raft: R,
@@ -159,11 +161,11 @@ struct Queue {
     bytes: usize,
 }
 
-/// One entry on its way.
+/// An entry that has been submitted but not yet applied.
 struct InFlightEntry {
     run: RunId,
     bytes: usize,
-    /// Listeners, each with the number of replies that belong to it.
+    /// The recipients of the entry's replies, in command order, each with the number of replies that it gets.
     listeners: Vec<(usize, Listener)>,
     at: Instant,
 }
@@ -184,7 +186,8 @@ struct Core<R, L> {
     alarm: Alarm,
     /// Earliest time of the next submission, after consensus refused one.
     hold_until: Instant,
-    /// Throttles the warning about a lost proposal. During a slow leadership transfer, every retry would log it.
+    /// Throttles the warning about a lost proposal. During a slow leadership transfer, every retry would log that
+    /// warning.
     lost_log: LogThrottle,
 }
 
@@ -219,7 +222,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             // Only in those cases does an acknowledgement need to wake the task.
             let opens = matches!(self.leadership, Leadership::Elected { .. })
                 || !has_quorum && self.gathered() > 0;
-            // Biased: the order of the branches, not a random number, decides which of several is taken.
+            // `biased` polls the branches in order instead of randomly, so the choice among ready branches is
+            // deterministic.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -263,7 +267,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         self.loops.follow();
     }
 
-    /// Follows a change of leadership.
+    /// Checks whether consensus has made this node the leader or deposed it, and updates the leadership state
+    /// accordingly.
     fn check_leadership(&mut self) {
         let no_quorum = !self.shared.quorum.is_valid();
         let stepped_down = match self.leadership {
@@ -312,13 +317,14 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         tracing::info!(term = run.term, "elected");
     }
 
-    /// Ends this node's lead, if it has one.
+    /// Makes this node a follower if it was the leader: closes the streams, and stops the cluster clock and the leader
+    /// loops.
     fn end_lead(&mut self) {
         let Some(Lead { run, .. }) = self.leadership.lead().copied() else {
             return;
         };
         self.leadership = Leadership::Follower;
-        // The streams end first, then the loops drop them.
+        // Publish the status first, so that the streams end before the loops drop their channels.
         self.shared
             .leadership
             .send_replace(LeadershipStatus::Following);
@@ -363,7 +369,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 if self.shared.quorum.is_valid() || now >= opens_by =>
             {
                 self.leadership = Leadership::Opening { lead, opens_by };
-                // A new cluster gets its feature level before anything else.
+                // A new cluster's first entry sets its feature level, before any other command.
                 let level = self.shared.level.unapplied();
                 let raise = level.map(|level| Command::RaiseLevel(RaiseLevel { level }));
                 self.submit(raise.into_iter().collect::<Vec<_>>(), Vec::new(), 0)
@@ -378,7 +384,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         }
     }
 
-    /// Bytes of the commands that wait.
+    /// Returns the total size of the queued proposals, in bytes.
     const fn gathered(&self) -> usize {
         self.urgent.bytes + self.ingest.bytes
     }
@@ -505,8 +511,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         }
     }
 
-    /// Opens this node to clients once the term's first entry is applied: time runs, the loops take over, streams may
-    /// open.
+    /// Opens this node to clients once the term's first entry is applied: starts the leader loops and the cluster
+    /// clock, and allows streams.
     async fn open(&mut self, lead: Lead) {
         let Some(time) = self.loops.lead(lead.run.term).await else {
             return;
@@ -517,10 +523,10 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         tracing::info!(term = lead.run.term, "leads");
     }
 
-    /// Begins a new run after an entry was lost, since nothing sent later may overtake it.
+    /// Begins a new run after an entry of the run `lost` has failed, so that no later ingest can overtake that entry.
     fn begin_run(&mut self, lost: RunId) {
         self.check_leadership();
-        // Several entries of one run may fail; they end it once.
+        // Several entries of one run may fail. Only the first failure starts a new run.
         let Some(lead) = self.leadership.lead_mut().filter(|lead| lead.run == lost) else {
             return;
         };
@@ -617,7 +623,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         self.check_quorum();
         let open = self.leadership.is_open();
         let clock = &self.shared.clock;
-        // Reading the clock advances it. It counts at most one second per reading, so every tick must read it.
+        // The clock advances only when read, and by at most one second per reading, so every tick must read it.
         let _ = clock.now();
         // Time in which the cluster may have had no leader, or another one, must not count.
         if open && self.shared.quorum.is_valid() {
@@ -658,7 +664,7 @@ impl Queue {
     }
 }
 
-/// The level that a node must support to apply these commands in a cluster that is at `level`.
+/// Returns the feature level that a node must support to apply these commands in a cluster that is at `level`.
 fn level_of(commands: &[Command], level: FeatureLevel) -> FeatureLevel {
     commands.iter().fold(level, |level, command| match command {
         Command::RaiseLevel(raise) => level.max(raise.level),
@@ -667,8 +673,9 @@ fn level_of(commands: &[Command], level: FeatureLevel) -> FeatureLevel {
     })
 }
 
-/// Creates the span of a proposal, from its submission until it is applied or lost. Its commands may be about many
-/// messages: of the fields that all spans share it has the log index, and the interface where there is only one.
+/// Creates the tracing span of an entry, which lasts from submission until the entry is applied or lost. An entry may
+/// concern many messages, so the only standard fields of the span are the log index, and the interface if all commands
+/// share one.
 fn span_of(entry: &Entry) -> Span {
     let only_interface = || {
         let mut interfaces = entry.commands.iter().map(Command::interface);
@@ -679,7 +686,7 @@ fn span_of(entry: &Entry) -> Span {
     tracing::debug_span!(
         "proposal",
         interface = only_interface().map(field::display),
-        // Consensus records it once it is known.
+        // The consensus layer fills this in once the index is known.
         log_index = field::Empty,
         term,
         run,

@@ -1,26 +1,27 @@
-//! The steps of a leader's wall clock, so that the ages of recorded times stay right.
+//! Tracks the steps (jumps) of a leader's wall clock, so that the ages of recorded times stay correct.
 //!
-//! The state records wall times. After a step forward everything would look old, and raise false alarms. After a step
-//! back everything would lie in the future, and raise none. The leader therefore compares each reading of its wall
-//! clock with its monotonic clock, and translates a recorded time from the stretch between two steps in which it was
-//! read to the clock as it is now. Where that is ambiguous, the later time counts: an alarm is late rather than false.
+//! The state records wall times. After a step forward, everything would look old and raise false alarms. After a step
+//! back, everything would lie in the future and raise none. The leader therefore compares each reading of its wall
+//! clock with its monotonic clock, and divides the readings into *stretches* between steps. A recorded time is
+//! translated from its stretch to the present clock. If the stretch is ambiguous, the later time is chosen, so that an
+//! alarm is late rather than false.
 
 use ordo_core::WallTime;
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use tokio::time::Instant;
 
-/// Stretches that are remembered: the first, and the latest ones.
+/// Maximum number of stretches between clock steps that are remembered. The first and the most recent ones are kept.
 const STRETCHES_MAX: usize = 16;
 
-/// The readings of the wall clock since this node began to lead.
+/// The history of the wall clock's steps since this node became the leader.
 #[derive(Debug, Default)]
 pub(super) struct WallSteps {
-    /// The first reading's instant.
+    /// The monotonic time of the first reading of the wall clock.
     began: Option<Instant>,
     stretches: Vec<Stretch>,
 }
 
-/// Readings without a step between them.
+/// A range of wall-clock readings during which the clock did not step.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     first_ms: u64,
@@ -28,19 +29,23 @@ struct Stretch {
     last_at: Instant,
 }
 
-/// Translates recorded times to the wall clock as it is now. The default changes nothing.
+/// Translates recorded wall times to the present wall clock, correcting for steps. The default value leaves times
+/// unchanged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WallTimes {
-    /// Each stretch with the milliseconds that translate it, oldest first.
+    /// Each stretch between clock steps, oldest first, with the offset in milliseconds that translates its times to the
+    /// present clock.
     stretches: Vec<(Stretch, i64)>,
-    /// When this node began to lead, by the present clock.
+    /// When this node became the leader, in milliseconds on the present wall clock.
     began_ms: u64,
-    /// True if apply records the leader's time even after a step back. Otherwise a time in the future may be recent.
+    /// True if apply records the leader's time even after the clock steps back. Otherwise recorded times never
+    /// decrease, so a time in the future may be recent.
     follows_back: bool,
 }
 
 impl WallSteps {
-    /// Reads the clock. Every time that goes into an entry must be read here.
+    /// Reads the wall clock, and begins a new stretch if the clock has stepped. Every time that goes into an entry must
+    /// be read through this method.
     pub(super) fn read(&mut self, clock: impl FnOnce() -> u64) -> u64 {
         let wall_ms = clock();
         let at = Instant::now();
@@ -62,7 +67,7 @@ impl WallSteps {
         wall_ms
     }
 
-    /// The translation as of the last reading.
+    /// Builds the translation of recorded times to the wall clock as of the last reading.
     pub(super) fn times(&self, follows_back: bool) -> WallTimes {
         let (Some(began), Some(now)) = (self.began, self.stretches.last()) else {
             return WallTimes::default();
@@ -78,7 +83,8 @@ impl WallSteps {
 }
 
 impl Stretch {
-    /// The amount by which a later reading is ahead of this stretch's continuation.
+    /// Returns by how many milliseconds a later reading is ahead of what the clock would show if it had not stepped
+    /// since this stretch.
     fn shift_ms(&self, wall_ms: u64, at: Instant) -> i64 {
         let passed_ms = i64::try_from((at - self.last_at).as_millis()).unwrap_or(i64::MAX);
         let moved_ms = wall_ms.wrapping_sub(self.last_ms).cast_signed();
@@ -87,7 +93,8 @@ impl Stretch {
 }
 
 impl WallTimes {
-    /// A recorded time by the present clock, in milliseconds since 1970. 0, which stands for none, stays.
+    /// Translates a recorded time to the present wall clock, in milliseconds since 1970. The value 0 means "no time",
+    /// and is returned unchanged.
     pub(crate) fn translate(&self, WallTime(at_ms): WallTime) -> u64 {
         let Some((_, first_shift_ms)) = self.stretches.first() else {
             return at_ms;
@@ -95,13 +102,14 @@ impl WallTimes {
         if at_ms == 0 {
             return at_ms;
         }
-        // Apply keeps a time that is slightly later than the leader's.
+        // Allow a tolerance, because apply may record a time that is slightly later than the leader's reading.
         let has = |stretch: &Stretch| {
             (stretch.first_ms..=stretch.last_ms + CLOCK_TOLERANCE_MS).contains(&at_ms)
         };
         let translated_ms = match self.stretches.iter().rfind(|(stretch, _)| has(stretch)) {
             Some((_, shift_ms)) => at_ms.saturating_add_signed(*shift_ms),
-            // It is from an earlier leader, whose clock was probably like this one's at first, or as it is now.
+            // The time comes from an earlier leader, whose clock probably matched either this leader's initial clock or
+            // its present one.
             None => [at_ms.saturating_add_signed(*first_shift_ms), at_ms]
                 .into_iter()
                 .filter(|ms| *ms <= self.began_ms + CLOCK_TOLERANCE_MS)

@@ -1,8 +1,8 @@
-//! Back-pressure: decides, before anything is proposed, if a message may be (guarantee 13).
+//! Admission control: decides whether there is capacity for a message before it is proposed (guarantee 13).
 //!
-//! The counters behind the decision are updated by the leader's loops after every apply batch. `apply` never decides
-//! it: a refusal there could reorder the messages behind it. Until a reply has been handed on, the counts may be too
-//! strict for a moment, never too generous.
+//! The leader loops update the counters behind the decision after every apply batch. Apply itself never refuses a
+//! message for capacity, because later messages could then overtake the refused one. A message counts as in flight
+//! until its reply is handed on, so the counts may briefly be too strict, but never too generous.
 
 mod dead_letter_cap;
 mod refusals;
@@ -20,23 +20,24 @@ use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-/// Subscriptions of all consumers at once: some 250 MB of memory. One stream may have half of them, which is five
-/// destinations of each of 25,000 interfaces.
+/// Maximum number of subscriptions of all consumers together, which take about 250 MB of memory. One stream may have
+/// half of them, enough for five destinations on each of 25,000 interfaces.
 const SUBSCRIPTIONS_MAX: usize = 250_000;
-/// Disk space that a message's rows take beside its body, in bytes.
+/// Disk space that a message's rows take in addition to its body, in bytes.
 const MESSAGE_DISK_BYTES: u64 = 256;
 
-/// Per-interface views of a leader, and the node's own limits.
+/// The leader's admission control for ingest: a view of each interface, and the limits of the node as a whole.
 pub struct Admission {
     views: RwLock<Views>,
-    /// Bytes of ingest proposed or waiting, and not yet applied.
+    /// Bytes of ingest that have been admitted and not yet applied.
     bytes: AtomicU64,
     bytes_max: u64,
-    /// Reason to accept no ingest at all, while memory or disk run out.
+    /// The reason to refuse all ingest while memory or disk space is short; `None` otherwise.
     full: Mutex<Option<String>>,
-    /// Messages that one interface may hold. Near a limit it falls below what the fullest interface holds.
+    /// Ingest is refused for an interface that holds more messages than this. The value is unlimited until memory or
+    /// disk nears its limit, and then falls below what the fullest interface holds.
     held_max: AtomicU64,
-    /// Reason to accept no ingest for the moment, while the state's disk does not keep up.
+    /// The reason to refuse ingest temporarily while the state store's disk is not keeping up; `None` otherwise.
     behind: Mutex<Option<String>>,
     /// Bytes of ingest that the disk can take until it is measured again.
     disk: Allowance,
@@ -49,31 +50,32 @@ pub struct Admission {
 
 #[derive(Default)]
 struct Views {
-    /// Names are the clients' own, who must not be able to make lookups slow: so the hasher's keys are random.
+    /// The views by interface name. Clients choose the names, so the hasher is randomly seeded to prevent hash
+    /// flooding.
     by_name: HashMap<Arc<str>, Arc<InterfaceView>>,
     by_id: FixedMap<InterfaceId, Arc<InterfaceView>>,
 }
 
-/// Everything needed to decide about a message for one interface, without asking the state machine.
+/// A copy of the data needed to admit or refuse a message for one interface, without querying the state machine.
 pub struct InterfaceView {
-    /// Its identity.
+    /// The interface's id.
     pub id: InterfaceId,
-    /// Its name.
+    /// The interface's name.
     pub name: Arc<str>,
     config: RwLock<Arc<InterfaceConfig>>,
-    /// Reason to accept nothing, while the interface is quarantined.
+    /// The reason to refuse all messages while the interface is quarantined; `None` otherwise.
     quarantined: RwLock<Option<Arc<str>>>,
-    /// True from a restore until an operator releases its ingest.
+    /// True from a restore until an operator releases the hold on the interface's ingest.
     is_ingest_held: AtomicBool,
-    /// True while it is switched back to another system.
+    /// True while the interface is switched back to another system.
     is_forwarding: AtomicBool,
-    /// True until its first sequence is set.
+    /// True while the interface waits for an operator to set its first sequence.
     is_pending: AtomicBool,
     last: AtomicU64,
     watermark: AtomicU64,
     finished: AtomicU64,
     dead_letters: AtomicU64,
-    /// Messages proposed and not yet answered.
+    /// Number of messages that have been admitted and whose proposals have no result yet.
     in_flight: AtomicU64,
     in_flight_bytes: AtomicU64,
     refusals: Mutex<RefusalRecords>,
@@ -82,11 +84,11 @@ pub struct InterfaceView {
 /// Transient refusal: the same message may be accepted later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transient {
-    /// The reason.
+    /// The machine-readable reason for the refusal.
     pub reason: Reason,
     /// Human-readable explanation.
     pub text: String,
-    /// Milliseconds after which a new attempt makes sense.
+    /// Suggested backoff before the next attempt, in milliseconds.
     pub retry_after_ms: u64,
 }
 
@@ -96,12 +98,14 @@ pub struct AdmissionPermit {
     view: Arc<InterfaceView>,
     messages: u64,
     bytes: u64,
-    /// The proposer keeps a permit until its proposal is applied or lost, even if nobody waits for that any more.
+    /// The claim on the messages' ids. The claim lives in the permit because the proposer keeps that until the proposal
+    /// is applied or lost, even if the caller has stopped waiting.
     pub(crate) claim: Option<IdClaim>,
 }
 
 impl Admission {
-    /// Admits up to `bytes_max` bytes of ingest that is proposed and not yet applied.
+    /// Creates admission control that allows up to `bytes_max` bytes of ingest in flight, that is, admitted but not yet
+    /// applied.
     #[must_use]
     pub fn new(bytes_max: u64) -> Arc<Self> {
         Arc::new(Self {
@@ -119,7 +123,7 @@ impl Admission {
         })
     }
 
-    /// Returns true if a subscription was refused at the limit in the last 10 s. Clients ask again every 2 s.
+    /// Returns true if a subscription was refused at the limit in the last 10 s. Refused clients retry every 2 s.
     pub(crate) fn refuses_subscriptions(&self) -> bool {
         let refused_at = self
             .subscription_refused_at
@@ -128,14 +132,14 @@ impl Admission {
         refused_at.is_some_and(|at| at.elapsed().as_secs() < 10)
     }
 
-    /// Sets the reason why the node accepts no ingest: it is at its memory or disk limit. `None` lifts it.
+    /// Sets the reason to refuse all ingest because a memory or disk limit is reached. `None` accepts ingest again.
     pub fn set_full(&self, why: Option<String>) {
         *self.full.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
-    /// Says how near the node is to its memory or disk limit: `left` is the remaining share in thousandths, `None` when
-    /// no limit is near. The number of messages that an interface may hold shrinks with it, from what the fullest
-    /// interface holds down to nothing: those that hold most are refused first (guarantee 13).
+    /// Sets how close the node is to its memory or disk limit. `left` is the remaining margin in thousandths, or `None`
+    /// if no limit is near. The number of messages that an interface may hold shrinks in proportion, from what the
+    /// fullest interface holds down to 0, so the fullest interfaces are refused first (guarantee 13).
     pub(crate) fn set_scarce(&self, left: Option<u64>) {
         let held_max = left.map_or(u64::MAX, |left| {
             let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
@@ -145,7 +149,7 @@ impl Admission {
         self.held_max.store(held_max, Ordering::Relaxed);
     }
 
-    /// Sets the reason why ingest has to wait for the state's disk. `None` when the disk keeps up.
+    /// Sets the reason to refuse ingest while the state store's disk is not keeping up. `None` accepts ingest again.
     pub(crate) fn set_behind(&self, why: Option<String>) {
         *self.behind.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
@@ -177,8 +181,8 @@ impl Admission {
             .cloned()
     }
 
-    /// Reads a little of the views that a stream is about to use one by one. Thousands of them are in no cache, and the
-    /// locks of [`Self::of`] would make the processor wait for each in turn.
+    /// Prefetches these interfaces' views into the CPU cache, before a stream uses them one by one. With thousands of
+    /// views most are not cached, and the locking in [`Self::of`] would keep the cache misses from overlapping.
     pub(crate) fn read_ahead(&self, ids: impl Iterator<Item = InterfaceId>) {
         let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
         let known = ids.filter_map(|id| views.by_id.get(&id));
@@ -189,7 +193,8 @@ impl Admission {
         }));
     }
 
-    /// Creates the view of an interface. Runs on the machine thread, so that no later change is missed.
+    /// Returns the view of an interface, creating it if needed. Must run on the machine thread, so that no later change
+    /// is missed.
     pub fn learn(&self, interface: &Interface) -> Arc<InterfaceView> {
         let mut views = self.views.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(view) = views.by_id.get(&interface.id) {
@@ -218,8 +223,8 @@ impl Admission {
         view
     }
 
-    /// Follows an interface that is new, was deleted or quarantined, or has another configuration. Runs on the machine
-    /// thread, in the order of the log: a new interface may have the name of one that is gone.
+    /// Updates the view of an interface that was created, reconfigured, quarantined or deleted. Runs on the machine
+    /// thread in log order, because a new interface may reuse the name of a deleted one.
     pub(crate) fn follow(&self, state: &State, id: InterfaceId) {
         match state.interface(id) {
             Some(interface) => self.learn(interface).configure(interface),
@@ -227,7 +232,7 @@ impl Admission {
         }
     }
 
-    /// Follows the numbers of messages of interfaces in which something happened. Runs on the machine thread.
+    /// Updates the message counts in the views of the `changed` interfaces. Runs on the machine thread.
     pub(crate) fn count(&self, state: &State, changed: &[InterfaceId]) {
         self.dead_letter_cap.follow(state);
         let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
@@ -236,7 +241,7 @@ impl Admission {
             Some((view, state.interface(*id)?))
         });
         let known: Vec<_> = known.collect();
-        // Thousands of views are in no cache: this waits for many of them at once.
+        // Prefetch the views, so that their cache misses overlap.
         let last = known
             .iter()
             .map(|(view, _)| view.last.load(Ordering::Relaxed));
@@ -246,8 +251,8 @@ impl Admission {
         }
     }
 
-    /// Forgets the view of an interface that is deleted: its name may belong to another one soon. Capacity that is still
-    /// reserved for it is released as usual.
+    /// Removes the view of a deleted interface, whose name may soon be reused. Outstanding permits still release their
+    /// capacity as usual.
     fn forget(&self, id: InterfaceId) {
         let mut views = self.views.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(view) = views.by_id.remove(&id) {
@@ -255,7 +260,7 @@ impl Admission {
         }
     }
 
-    /// Forgets every view: the state was replaced, or another node leads.
+    /// Removes all views. Called when the state was replaced, or leadership has changed.
     pub(crate) fn clear(&self) {
         *self.views.write().unwrap_or_else(PoisonError::into_inner) = Views::default();
     }
@@ -289,8 +294,8 @@ impl Admission {
         permit.bytes = sum;
         let used = self.bytes.fetch_add(sum, Ordering::AcqRel);
         let held = view.in_flight_bytes.fetch_add(sum, Ordering::AcqRel);
-        // An interface may hold as much as is still free, so that near the limit those that hold most are refused
-        // first. A lone large frame passes where nothing else is on its way.
+        // An interface may have as many bytes in flight as are still free, so that near the limit the heaviest users
+        // are refused first. A single large frame is admitted if nothing else is in flight.
         let full = if used > 0 && held + sum > self.bytes_max.saturating_sub(used) {
             Some(format!(
                 "{used} of {} bytes of ingest are in flight",
@@ -318,7 +323,7 @@ impl Admission {
         (permit, taken, refusal)
     }
 
-    /// Returns true if an interface would take one more message now. It reserves nothing.
+    /// Returns true if an interface would accept one more message now. No capacity is reserved.
     pub(crate) fn accepts(&self, id: InterfaceId) -> bool {
         self.of(id).is_some_and(|view| {
             let config = view.config();
@@ -329,7 +334,8 @@ impl Admission {
         })
     }
 
-    /// The reason to refuse every new message of an interface, however few there are.
+    /// Returns the refusal that applies to every new message of an interface, regardless of number and size, if there
+    /// is one.
     fn refusal(&self, view: &InterfaceView, config: &InterfaceConfig) -> Option<Transient> {
         let refusal = if view.is_ingest_held.load(Ordering::Relaxed) {
             Some(view.paused(
@@ -363,7 +369,8 @@ impl Admission {
         })
     }
 
-    /// Refuses an interface before others when the node is near a limit and the interface holds too much.
+    /// Returns a refusal if the node is near its memory or disk limit and the interface holds more than `held_max`
+    /// messages.
     fn holds_most(&self, view: &InterfaceView) -> Option<Transient> {
         let held = view.held();
         let held_max = self.held_max.load(Ordering::Relaxed);
@@ -376,7 +383,7 @@ impl Admission {
         })
     }
 
-    /// Bytes of ingest that are proposed or waiting, and not yet applied.
+    /// Returns the bytes of ingest that have been admitted and not yet applied.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
@@ -384,8 +391,8 @@ impl Admission {
 }
 
 impl InterfaceView {
-    /// Takes over how many messages the interface has. Nothing here takes a lock: each would wait until the processor
-    /// has this memory from the one on which a stream has just read it, and for thousands of views in turn.
+    /// Copies the interface's message counts into this view. No lock is taken, because each lock would stall until the
+    /// cache line arrives from the core of the stream that last read it, for thousands of views in turn.
     fn count(&self, interface: &Interface) {
         self.last
             .store(interface.last_sequence.0, Ordering::Release);
@@ -397,7 +404,8 @@ impl InterfaceView {
             .store(interface.dead_letters.len() as u64, Ordering::Relaxed);
     }
 
-    /// Takes over how the interface is configured, and if it is quarantined, held or switched back.
+    /// Copies the interface's configuration into this view, and whether the interface is quarantined, held or switched
+    /// back.
     fn configure(&self, interface: &Interface) {
         let is_forwarding = interface.forwarding;
         let was_forwarding = self.is_forwarding.swap(is_forwarding, Ordering::Relaxed);
@@ -405,7 +413,8 @@ impl InterfaceView {
         self.is_pending.store(is_pending, Ordering::Relaxed);
         let is_closed =
             interface.config.paused || interface.config.draining || is_forwarding || is_pending;
-        // A sender that waited for the draining goes to the other system once the interface is switched back.
+        // Forget the recorded refusals once the interface accepts messages again. Also forget them at a switch back,
+        // when a sender that waited during the drain moves to the other system.
         if !is_closed || is_forwarding != was_forwarding {
             self.end_refusals();
         }
@@ -418,13 +427,14 @@ impl InterfaceView {
         *config.unwrap_or_else(PoisonError::into_inner) = Arc::clone(&interface.config);
     }
 
-    /// Its configuration.
+    /// Returns the interface's current configuration.
     #[must_use]
     pub fn config(&self) -> Arc<InterfaceConfig> {
         Arc::clone(&self.config.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Messages that some destination is not done with, including those still on their way into the log, and dead letters.
+    /// Returns the number of messages that the interface holds: those that some destination has not finished, those in
+    /// flight to the log, and dead letters.
     fn held(&self) -> u64 {
         let last = &self.last;
         let finished = &self.finished;
@@ -435,7 +445,7 @@ impl InterfaceView {
             + self.dead_letters.load(Ordering::Relaxed)
     }
 
-    /// The refusal for a quarantined interface; `None` while it is not quarantined.
+    /// Returns the refusal for a quarantined interface; `None` if the interface is not quarantined.
     pub(crate) fn quarantined(&self) -> Option<Transient> {
         let quarantined = self.quarantined.read();
         let text = quarantined
@@ -457,7 +467,8 @@ impl InterfaceView {
         }
     }
 
-    /// Number of the `wanted` messages that still fit, and the refusal for the others.
+    /// Returns how many of the `wanted` messages fit within the window and backlog limits, and the refusal for the
+    /// rest.
     fn fits(
         &self,
         wanted: u64,
@@ -525,7 +536,8 @@ impl SubscriptionPermits {
         }
     }
 
-    /// Reserves one more subscription. A stream may hold as many as are still free, so that some are left for others.
+    /// Reserves one more subscription. A stream may hold only as many as remain free, so that some are always left for
+    /// other streams.
     pub(crate) fn take(&mut self) -> Result<(), Failure> {
         let before = self.admission.subscriptions.fetch_add(1, Ordering::AcqRel);
         if self.taken < SUBSCRIPTIONS_MAX.saturating_sub(before) {

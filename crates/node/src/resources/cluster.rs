@@ -1,10 +1,11 @@
-//! Tracks the memory and disk of all nodes, and decides if ingest is refused (guarantee 13) and who should lead.
+//! Tracks the memory and disk of all nodes, and decides whether ingest is refused (guarantee 13) and which node should
+//! lead.
 //!
-//! A full disk ends a node. One of three is a failure that the cluster survives; two end the quorum, and nobody is left
-//! to work the queues empty. So nodes report their capacity to each other (see `serve/resource_exchange.rs`), and once
-//! a voter lacks capacity, the leader refuses ingest unless the voters that answer and have some form a quorum. A node
-//! counts as having capacity while nothing recent is known about it. A leader that lacks capacity itself refuses
-//! ingest, too, and hands leadership to a voter that has some.
+//! A full disk stops a node. The cluster survives losing one of three nodes, but losing two ends the quorum, and then
+//! nothing can drain the queues. Nodes therefore report their capacity to each other (see
+//! `serve/resource_exchange.rs`). Once a voter lacks capacity, the leader refuses ingest unless the voters that respond
+//! and have capacity form a quorum. A node counts as having capacity while nothing recent is known about it. A leader
+//! that lacks capacity itself also refuses ingest, and transfers leadership to a voter that has capacity.
 
 mod reports;
 #[cfg(test)]
@@ -26,16 +27,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
-/// A node's memory and disk, in bytes, and its own limits of them.
+/// A node's memory and disk usage, and its own limits for them, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NodeResources {
-    /// `None` where it can't be measured; likewise for the disk.
+    /// Resident memory. This and `disk_free` are `None` if they cannot be measured.
     pub(crate) memory: Option<u64>,
     pub(crate) memory_max: u64,
     pub(crate) disk_free: Option<u64>,
-    /// `limits.disk_free_bytes` and the node's reserve.
+    /// The free disk space that the node must keep: `limits.disk_free_bytes` plus its reserve for compactions and
+    /// snapshots.
     pub(crate) disk_free_min: u64,
-    /// `None` where it is not known; likewise the next two.
+    /// The size that the state would have after a compaction. This, `disk_reclaimable` and `disk_log` are `None` if
+    /// unknown.
     pub(crate) disk_live: Option<u64>,
     pub(crate) disk_reclaimable: Option<u64>,
     pub(crate) disk_log: Option<u64>,
@@ -54,7 +57,8 @@ impl NodeResources {
         }
     }
 
-    /// Describes the limit that is reached, if any. A resource that can't be measured lacks nothing.
+    /// Describes the memory or disk limit that the node has reached, if any. A resource that cannot be measured counts
+    /// as sufficient.
     pub(crate) fn lacks(&self) -> Option<v1::ClusterProblem> {
         let disk = self.disk_free.filter(|free| *free < self.disk_free_min);
         if let Some(free) = disk {
@@ -71,8 +75,8 @@ impl NodeResources {
         )))
     }
 
-    /// Returns true if leading would not use the capacity up at once: a leader that had to hand over does not get
-    /// leadership back for a few bytes.
+    /// Returns true if the node has enough margin to its limits to take over as the leader. The margin prevents
+    /// flapping: a leader that had to step down does not get leadership back after freeing a few bytes.
     fn is_ample(&self) -> bool {
         let disk_min = self.disk_free_min.saturating_add(self.disk_free_min / 8);
         let memory_max = self.memory_max - self.memory_max / 16;
@@ -108,19 +112,19 @@ impl NodeResources {
 /// Capacity of one voter, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum VoterStatus {
-    /// It has capacity, as far as is known.
+    /// The voter has enough memory and disk, as far as is known.
     Sufficient,
     Lacks(v1::ClusterProblem),
-    /// It does not answer: no quorum can count on it now.
+    /// The voter does not respond, so it cannot count toward a quorum.
     Away,
 }
 
-/// The voters, and whether this node leads them.
+/// The current voters, and whether this node is the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Voters {
     own: u64,
     leads: bool,
-    /// Two sets while the voters change.
+    /// The sets of voter ids: normally one, and two during a membership change (joint consensus).
     sets: Vec<BTreeSet<u64>>,
 }
 
@@ -144,16 +148,17 @@ impl Voters {
     }
 }
 
-/// Conclusions about the whole cluster.
+/// The result of checking the memory and disk of all voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Verdict {
-    /// One sentence for each voter that lacks capacity.
+    /// One problem for each voter that lacks capacity.
     lacking: Vec<v1::ClusterProblem>,
-    /// Reason to refuse ingest.
+    /// The reason to refuse ingest; `None` if ingest is allowed.
     refusal: Option<String>,
 }
 
-/// Decides if the voters that answer and have capacity form a quorum.
+/// Decides whether to refuse ingest. If any voter lacks capacity, the voters that respond and have capacity must form a
+/// quorum, and the leader must have capacity itself.
 fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
     let statuses: BTreeMap<u64, VoterStatus> = voters
         .all()
@@ -204,12 +209,12 @@ fn texts(problems: &[v1::ClusterProblem]) -> Vec<String> {
         .collect()
 }
 
-/// Capacity of all nodes, as this one knows it.
+/// The memory and disk capacity of all nodes, as far as this node knows.
 pub(crate) struct ClusterResources {
     own: u64,
     limits: Limits,
     admission: Arc<Admission>,
-    /// This node's own disk.
+    /// This node's own disk space, and the write allowances that follow from it.
     pub(crate) disk: DiskSpace,
     state: Mutex<State>,
 }
@@ -221,27 +226,28 @@ struct State {
     throttle: LogThrottle,
     /// Time at which another member last called this node at its address in the membership.
     called: Instant,
-    /// Time at which a leader last called it.
+    /// When this node last received a call from a leader.
     led: Instant,
-    /// Set when that address no longer seems to be right.
+    /// Set while this node seems not to be reachable at its address in the membership.
     misplaced: Option<Misplaced>,
 }
 
-/// Another node's last signs of life.
+/// The latest result of polling another node for its memory and disk.
 #[derive(Clone, Copy, Debug)]
 struct PeerReport {
-    /// Time of its last answer or, before the first one, of the first question.
+    /// When the node last responded or, before any response, the time of the first poll.
     at: Instant,
-    /// `None` where it does not report any, as an older version doesn't.
+    /// The node's last reported resources, with the time of that report. `None` if the node reports none, as older
+    /// versions do not.
     resources: Option<(NodeResources, Instant)>,
 }
 
-/// A node that is not where the membership says.
+/// A diagnosis that this node is not at the address that the membership lists for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Misplaced {
-    /// Explanation for people.
+    /// A human-readable explanation.
     pub(crate) text: String,
-    /// True if the other nodes can't reach it either, and not only clients.
+    /// True if the other nodes cannot reach this node; false if only clients are affected.
     pub(crate) cut_off: bool,
 }
 
@@ -268,7 +274,8 @@ impl ClusterResources {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a measurement of this node, and decides again if ingest is refused.
+    /// Records a new measurement of this node's memory and free disk space, and decides again whether ingest is
+    /// refused.
     pub(crate) fn measured(
         &self,
         raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
@@ -292,7 +299,8 @@ impl ClusterResources {
         state.verdict = verdict;
     }
 
-    /// Logs changes. The figures change all the time, so they are logged once a minute at most.
+    /// Logs a change of the verdict. While a shortage lasts, its ever-changing figures are logged at most once a
+    /// minute.
     fn say(&self, state: &mut State, verdict: &Verdict) {
         let before = &state.verdict;
         let changed = before.lacking.len() != verdict.lacking.len()
@@ -323,7 +331,7 @@ impl ClusterResources {
         self.lock().resources
     }
 
-    /// A node's capacity, where it is known.
+    /// Returns a node's memory and disk figures, or `None` if there is no recent report.
     pub(crate) fn of(&self, node_id: u64) -> Option<NodeResources> {
         let state = self.lock();
         if node_id == self.own {
@@ -333,7 +341,7 @@ impl ClusterResources {
         (at.elapsed() < RESOURCES_OLD).then_some(resources)
     }
 
-    /// The limit that a node has reached, if it is known to have reached one.
+    /// Describes the memory or disk limit that a node has reached, if it is known to have reached one.
     pub(crate) fn lacks(&self, node_id: u64) -> Option<String> {
         Some(self.of(node_id)?.lacks()?.text)
     }
@@ -349,18 +357,18 @@ impl ClusterResources {
         })
     }
 
-    /// Returns true if a node is known to have enough capacity to take over from one that lacks some.
+    /// Returns true if a node is known to have enough spare capacity to take over leadership from a node that is short.
     pub(crate) fn is_ample(&self, node_id: u64) -> bool {
         self.of(node_id)
             .is_some_and(|resources| resources.is_ample())
     }
 
-    /// Reason to refuse ingest for lack of capacity.
+    /// Returns the reason why ingest is refused for lack of capacity; `None` if ingest is allowed.
     pub(crate) fn refusal(&self) -> Option<String> {
         self.lock().verdict.refusal.clone()
     }
 
-    /// Problems that an operator should look at, as sentences.
+    /// Returns the capacity and address problems that need an operator's attention.
     pub(crate) fn problems(&self) -> Vec<v1::ClusterProblem> {
         let state = self.lock();
         let mut problems = match &state.verdict.refusal {
@@ -381,14 +389,14 @@ impl ClusterResources {
         self.lock().called = Instant::now();
     }
 
-    /// Notes that a leader called this node, as it does for every heartbeat.
+    /// Records that a leader has called this node, as happens with every heartbeat.
     pub(crate) fn was_led(&self) {
         self.lock().led = Instant::now();
     }
 
-    /// True if this node can't know what the cluster does: there are no members yet, or it has had no contact with a
-    /// leader, or as the leader with a quorum, for as long as it takes to notice. Calls of other nodes say nothing:
-    /// those that were removed one after the other may not know it, and still call each other.
+    /// Returns true if this node is out of touch with the cluster. That is so if there are no members yet, or if the
+    /// node has heard from no leader (or, as the leader, from no quorum) for `CALL_TIMEOUT`. Calls from other nodes do
+    /// not count: nodes that were removed one after the other may not know it, and may still call each other.
     pub(crate) fn is_apart(
         &self,
         raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
@@ -404,13 +412,14 @@ impl ClusterResources {
         };
         match metrics.membership_config.nodes().count() {
             0 => true,
-            // A node that was removed may know only the one that is left.
+            // A sole member needs no contact. Check that this node is that member, since a removed node may know only
+            // the one that is left.
             1 if metrics.membership_config.get_node(&metrics.id).is_some() => false,
             _ => silent_for.is_none_or(|silent| silent >= UNCALLED),
         }
     }
 
-    /// Set when this node no longer seems to be at its address in the membership.
+    /// Returns the diagnosis if this node seems not to be at its address in the membership.
     pub(crate) fn misplaced(&self) -> Option<Misplaced> {
         self.lock().misplaced.clone()
     }

@@ -1,16 +1,18 @@
-//! The node's disk space: what is in use, what must stay free, and who may write how much.
+//! The node's disk space: how much is in use, how much must stay free, and how much each writer may add.
 //!
-//! A compaction writes its output before it removes its input, and a snapshot from the leader arrives beside the old
-//! state. So beyond `limits.disk_free_bytes` a node keeps a *reserve* as large as its state. As the disk fills, writers
-//! are stopped in this order:
+//! A compaction writes its output before removing its input, and a snapshot from the leader is stored beside the old
+//! state. Beyond `limits.disk_free_bytes`, a node therefore keeps a *reserve* as large as its state. As the disk fills,
+//! writers are stopped in this order:
 //!
-//! 1. Ingest is refused before it uses the reserve.
-//! 2. Reports that replace payloads wait before they use the space for a compaction.
-//! 3. A follower takes no more entries, and falls behind: at once if the cluster does not need it, and otherwise only
-//!    when it could not write them, beside a compaction that it has begun.
+//! 1. Ingest is refused before it would use the reserve.
+//! 2. Reports that replace payloads wait before they would use the space that a compaction needs.
+//! 3. A follower accepts no more entries, and falls behind. If the quorum does not need the follower, that happens as
+//!    soon as the space for a compaction is at risk. Otherwise it happens only when the entries would not fit beside a
+//!    compaction that is already running.
 //!
 //! Acknowledgements and other reports therefore always have space. Each writer gets an allowance of bytes with every
-//! measurement, so none can overrun its limit between two of them. `serve/reclaim.rs` frees what is no longer needed.
+//! measurement, so that no writer can overrun its limit between two measurements. `serve/reclaim.rs` frees space that
+//! is no longer needed.
 
 #[cfg(test)]
 mod tests;
@@ -27,18 +29,18 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 const MIB: u64 = 1 << 20;
-/// Requests to reclaim space that may wait for the one in progress.
+/// Maximum number of requests to reclaim space that may queue behind the one in progress.
 const REQUESTS_MAX: usize = 8;
 
-/// The answer to a request to reclaim space.
+/// The result of a request to reclaim disk space.
 pub(crate) type Reclaimed = Result<ReclaimDiskResponse, Failure>;
-/// Requests to reclaim space now.
+/// The receiving end of the queue of requests to reclaim disk space. Each request is the channel for its result.
 pub(crate) type Requests = mpsc::Receiver<oneshot::Sender<Reclaimed>>;
 
-/// Sizes in bytes that follow from the configuration and the size of the disk.
+/// Size limits in bytes, derived from the configuration and the size of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DiskLimits {
-    /// Length of a segment of the log, which is the step in which it grows.
+    /// The size of one log segment. The log grows in steps of this size.
     pub(crate) segment: u64,
     /// Free space to keep beyond the reserve: `limits.disk_free_bytes`, and at least four segments.
     pub(crate) floor: u64,
@@ -68,16 +70,17 @@ pub(crate) struct Space {
     pub(crate) free: u64,
     pub(crate) store: StoreUsage,
     pub(crate) log: u64,
-    /// The part of the log that truncating it would free.
+    /// Bytes that truncating the log would free.
     pub(crate) log_reclaimable: u64,
-    /// The part of the log that is not applied yet, and may go to a table file too.
+    /// Bytes of the log that are not applied yet, and may still be written to a table file as well.
     pub(crate) log_unapplied: u64,
 }
 
 impl Space {
-    /// Measures the disk. Blocks while it does, or RocksDB.
+    /// Measures the disk. This blocks on the file system and on RocksDB.
     pub(crate) fn measure(config: &Config, store: &StateStore, log: &Log) -> io::Result<Self> {
-        // First, so that an entry that is applied meanwhile is counted twice rather than not at all.
+        // Read the applied index first, so that an entry that is applied meanwhile is counted twice rather than not at
+        // all.
         let applied = store.applied().index();
         Ok(Self {
             limits: DiskLimits::of(config),
@@ -92,7 +95,7 @@ impl Space {
     /// Free space below which ingest is refused: the floor and the reserve.
     pub(crate) fn free_min(&self) -> u64 {
         let store = &self.store;
-        // What compactions have written beside their input is the reserve in use.
+        // Files that snapshots pin or that compactions are writing already occupy part of the reserve.
         let in_use = store.pinned_bytes + store.transient_bytes;
         let reserve = store.table_bytes.saturating_sub(in_use) + 2 * store.buffered_bytes;
         (self.limits.floor).saturating_add(reserve + self.log_unapplied)
@@ -103,12 +106,13 @@ impl Space {
         self.free.saturating_sub(self.free_min())
     }
 
-    /// Returns true if ingest is refused, or is about to be.
+    /// Returns true if the disk is so full that ingest is refused, or is about to be.
     pub(crate) fn is_short(&self) -> bool {
         self.headroom() < (self.limits.floor / 4).max(self.limits.segment)
     }
 
-    /// Returns true if more can be reclaimed than there is headroom, so that it is time to do so whatever the load.
+    /// Returns true if space is short, or more can be reclaimed than there is headroom. Space should then be reclaimed
+    /// regardless of the load.
     pub(crate) fn is_tight(&self) -> bool {
         self.is_short() || self.store.reclaimable_bytes() + self.log_reclaimable > self.headroom()
     }
@@ -123,37 +127,41 @@ impl Space {
         self.store.compaction_bytes + self.unflushed() + self.limits.segment / 2
     }
 
-    /// Bytes that are in the log, and in no table file yet.
+    /// Returns the bytes that are in the log but not yet in a table file.
     fn unflushed(&self) -> u64 {
         self.store.buffered_bytes + self.log_unapplied
     }
 
-    /// Returns true if the log should be truncated to free space. Without need, a log that is small beside the state
-    /// stays: a follower that is away catches up from it at less cost than from a snapshot.
+    /// Returns true if the log should be truncated to free space. Unless space is tight, a log that is small compared
+    /// to the state is kept, because an absent follower catches up more cheaply from the log than from a snapshot.
     pub(crate) fn wants_log_truncated(&self, is_quiet: bool) -> bool {
         let live = self.store.live_bytes.unwrap_or(self.store.table_bytes);
         self.log_reclaimable >= self.limits.segment
             && (self.is_tight() || (is_quiet && self.log_reclaimable >= live / 4))
     }
 
-    /// Bytes of ingest that may be accepted. Each goes to the log, to a table file and into the reserve.
+    /// Returns the bytes of ingest that may be accepted. Each byte counts three times: in the log, in a table file and
+    /// in the reserve.
     pub(crate) fn ingest_allowance(&self) -> u64 {
         self.headroom().div_ceil(3)
     }
 
-    /// Bytes that may go to the log and to a table file, and leave space for a compaction and so many segments.
+    /// Returns the bytes that may be written, to both the log and a table file, while leaving room for one compaction
+    /// step and `segments` log segments.
     fn allowance_beside_compaction(&self, segments: u64) -> u64 {
         let store = &self.store;
         let compaction = store.compaction_bytes.saturating_sub(store.transient_bytes);
         self.allowance_beside(compaction + segments * self.limits.segment)
     }
 
-    /// Bytes that may go to the log and to a table file, and leave `kept` bytes free after a flush.
+    /// Returns the bytes that may be written, to both the log and a table file, while leaving `kept` bytes free after a
+    /// flush.
     fn allowance_beside(&self, kept: u64) -> u64 {
         self.free.saturating_sub(kept + self.unflushed()) / 2
     }
 
-    /// Bytes of entries that a follower may take.
+    /// Returns the bytes of entries that a follower may accept. If the quorum needs this follower (`is_needed`), it may
+    /// use the space that is otherwise kept for a compaction.
     fn entry_allowance(&self, is_needed: bool) -> u64 {
         if is_needed {
             self.allowance_beside(self.limits.segment)
@@ -163,10 +171,11 @@ impl Space {
     }
 }
 
-/// Bytes that may be written until the next measurement; unlimited before the first.
+/// A budget of bytes that one kind of writer may write until the disk is measured again. The budget is unlimited before
+/// the first measurement.
 pub(crate) struct Allowance {
     left: AtomicI64,
-    /// Bytes taken since [`Self::renew`].
+    /// Bytes taken from the budget since the last call of [`Self::renew`].
     taken: AtomicU64,
 }
 
@@ -184,18 +193,20 @@ impl Allowance {
         self.left.store(signed(bytes), Ordering::Relaxed);
     }
 
-    /// Sets it to `bytes`, less what was taken since the last time: that may not have reached the disk yet.
+    /// Resets the budget to `bytes`, minus what was taken since the last renewal, because those writes may not have
+    /// reached the disk yet.
     fn renew(&self, bytes: u64) {
         self.set(bytes.saturating_sub(self.taken.swap(0, Ordering::Relaxed)));
     }
 
-    /// Lowers it to what would be left if it had been renewed with `bytes`.
+    /// Lowers the budget to what would be left if it had last been renewed with `bytes`. Never raises the budget.
     fn limit(&self, bytes: u64) {
         let left = bytes.saturating_sub(self.taken.load(Ordering::Relaxed));
         self.left.fetch_min(signed(left), Ordering::Relaxed);
     }
 
-    /// Takes `bytes` unless nothing is left, so that a write larger than any allowance still gets its turn.
+    /// Takes `bytes` from the budget, or returns false if nothing is left. Overdrawing is allowed, so that a write
+    /// larger than any allowance can still proceed.
     pub(crate) fn take(&self, bytes: u64) -> bool {
         self.take_if(bytes, 1)
     }
@@ -218,13 +229,14 @@ fn signed(bytes: u64) -> i64 {
 
 /// The last measurement of the disk, and the allowances that follow from it.
 pub(crate) struct DiskSpace {
-    /// With whether little is being written to the log. `None` where the disk is not measured.
+    /// The latest measurement, and whether the log was quiet (had few recent writes). `None` if the disk has not been
+    /// measured.
     latest: Mutex<Option<(Space, bool)>>,
     payloads: Allowance,
     entries: Allowance,
     is_compacting: AtomicBool,
     measured: Notify,
-    /// Set whenever a writer other than ingest is held back.
+    /// Set whenever a writer other than ingest is held back for lack of space.
     held_back: AtomicBool,
     throttle: Mutex<LogThrottle>,
     requests: mpsc::Sender<oneshot::Sender<Reclaimed>>,
@@ -249,9 +261,11 @@ impl Default for DiskSpace {
 }
 
 impl DiskSpace {
-    /// Takes a measurement. `is_needed` is true if the voters that have capacity are no quorum.
+    /// Records a measurement, and renews the allowances. `is_needed` is true if the voters that have capacity do not
+    /// form a quorum, so that this node's log is needed.
     pub(crate) fn set(&self, space: Space, is_quiet: bool, is_needed: bool) {
-        // Held to the end, so that a compaction that begins meanwhile limits the new allowance.
+        // Hold the lock to the end, so that a compaction that begins meanwhile limits the new allowance and not the old
+        // one.
         let mut latest = lock(&self.latest);
         *latest = Some((space, is_quiet));
         self.payloads.renew(space.allowance_beside_compaction(2));
@@ -263,8 +277,8 @@ impl DiskSpace {
         self.measured.notify_waiters();
     }
 
-    /// Runs `compaction`, whose space no entries may use meanwhile. It begins with half a segment to spare, which a
-    /// follower that the quorum needs has for acknowledgements.
+    /// Runs `compaction`, and keeps log entries from using the space that it needs. A compaction begins only with half
+    /// a segment to spare, so a follower that the quorum needs can still store acknowledgements.
     pub(crate) async fn compacting<T>(&self, compaction: impl Future<Output = T>) -> T {
         self.is_compacting.store(true, Ordering::Relaxed);
         if let Some((space, _)) = *lock(&self.latest) {
@@ -280,7 +294,8 @@ impl DiskSpace {
         *lock(&self.latest)
     }
 
-    /// Returns false if a follower must not append so many bytes of entries now.
+    /// Takes `bytes` from the allowance for log entries. Returns false if they do not fit, in which case the follower
+    /// must not append the entries.
     pub(crate) fn takes_entries(&self, bytes: u64) -> bool {
         let takes = bytes == 0 || self.entries.take_if(bytes, bytes);
         if !takes {
@@ -289,7 +304,8 @@ impl DiskSpace {
         takes
     }
 
-    /// Waits until so many bytes of payloads that stages replace may be proposed.
+    /// Waits until the disk has room for `bytes` of replacement payloads from workers' reports, and takes them from the
+    /// allowance.
     pub(crate) async fn wait_for_payloads(&self, bytes: u64) {
         loop {
             let measured = self.measured.notified();
@@ -313,8 +329,8 @@ impl DiskSpace {
         self.held_back.swap(false, Ordering::Relaxed)
     }
 
-    /// Flushes, truncates the log, compacts the whole state and renews the snapshot. This may take minutes, and goes on
-    /// if the caller leaves.
+    /// Flushes the state, truncates the log, compacts the whole state and renews the snapshot. This may take minutes,
+    /// and continues even if the caller stops waiting.
     pub(crate) async fn reclaim_now(&self) -> Reclaimed {
         let stopping = || Failure::new(Reason::OutcomeUnknown, "this node is stopping");
         let (answer, answered) = oneshot::channel();
@@ -322,7 +338,8 @@ impl DiskSpace {
         answered.await.map_err(|_| stopping())?
     }
 
-    /// The requests of [`Self::reclaim_now`], for the one task that answers them.
+    /// Takes the receiver of the requests that [`Self::reclaim_now`] sends. Only the one task that serves them may call
+    /// this, once.
     pub(crate) fn requests(&self) -> Requests {
         let requests = lock(&self.unclaimed_requests).take();
         requests.expect("a node has one task that reclaims space")

@@ -1,8 +1,10 @@
-//! Keeps the result of a lookup among the stored ids true until its message is applied (guarantee 4).
+//! Locks message ids, so that the result of a duplicate lookup in the store stays valid until the message is applied
+//! (guarantee 4).
 //!
-//! Say that two streams send the same new message, and neither finds it in the store. The first copy becomes sequence 7.
-//! If 1,000 more messages finish while the second copy waits for its entry, memory has forgotten 7, and the copy would be
-//! accepted too. So an id is claimed from before its lookup until after its apply, and the second stream looks only then.
+//! Suppose that two streams send the same new message, and neither finds it in the store. The first becomes sequence 7.
+//! If 1,000 more messages finish while the second waits for its entry, the in-memory index has forgotten 7, and the
+//! duplicate would be accepted too. An id is therefore claimed from before its lookup until after its apply, and the
+//! second stream does its lookup only after that.
 
 use ordo_core::{InterfaceId, MessageId};
 use std::collections::HashSet;
@@ -11,21 +13,23 @@ use tokio::sync::Notify;
 
 type Id = (InterfaceId, MessageId);
 
-/// The ids on their way. Admission and the size of a frame limit their number.
+/// The message ids that are currently between their duplicate lookup and their apply. Admission control and the frame
+/// size limit their number.
 #[derive(Default)]
 pub(crate) struct IdClaims {
     claimed: Mutex<HashSet<Id>>,
     released: Notify,
 }
 
-/// The ids of one proposal, which are released on drop.
+/// A guard that holds the claim on the message ids of one proposal, and releases them on drop.
 pub(crate) struct IdClaim {
     claims: Arc<IdClaims>,
     ids: Vec<Id>,
 }
 
 impl IdClaims {
-    /// Waits until none of the ids is claimed, and claims all at once, so that two callers never wait for each other.
+    /// Waits until none of the ids is claimed, and then claims them all atomically, so that two callers cannot
+    /// deadlock.
     pub(crate) async fn claim(self: &Arc<Self>, ids: Vec<Id>) -> IdClaim {
         loop {
             let released = self.released.notified();

@@ -1,4 +1,4 @@
-//! The node's memory: its allocator, and how much it uses.
+//! Selects the node's allocator, and measures the node's memory usage.
 
 #[cfg(feature = "jemalloc")]
 mod jemalloc;
@@ -10,21 +10,22 @@ use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shortest interval between two releases of freed memory to the system: finding it takes the allocator a while.
+/// Minimum interval between two purges, which return freed memory to the operating system. A purge takes the allocator
+/// a while.
 const GIVE_BACK_EVERY: Duration = Duration::from_secs(20);
 
-/// The process's memory.
+/// Measures the process's resident memory.
 #[derive(Default)]
 pub(crate) struct Memory {
     given_back: Option<Instant>,
 }
 
 impl Memory {
-    /// The resident memory, in bytes. Above `enough`, memory that only the allocator still keeps is first released to
-    /// the system, so that it does not count.
+    /// Returns the resident memory, in bytes. If that exceeds `enough`, the allocator first returns freed memory to the
+    /// operating system, so that such memory does not count.
     ///
     /// # Errors
-    /// When the system does not report it.
+    /// Fails if the operating system does not report the resident memory.
     pub(crate) async fn bytes(&mut self, enough: u64) -> io::Result<u64> {
         let bytes = resident_bytes()?;
         let lately = |at: Instant| at.elapsed() < GIVE_BACK_EVERY;
@@ -32,7 +33,7 @@ impl Memory {
             return Ok(bytes);
         }
         self.given_back = Some(Instant::now());
-        // Fails only if it panics, and then the next measurement shows it.
+        // This fails only if the purge panics, and the measurement below then shows that nothing was freed.
         let _ = tokio::task::spawn_blocking(give_back).await;
         resident_bytes()
     }
@@ -53,7 +54,7 @@ fn resident_bytes() -> io::Result<u64> {
     Ok(pages * rustix::param::page_size() as u64)
 }
 
-/// The system's allocator decides by itself when it gives freed memory back.
+/// Does nothing: the system allocator decides by itself when to return freed memory.
 #[cfg(not(feature = "jemalloc"))]
 pub(crate) const fn give_back() {}
 
@@ -62,7 +63,8 @@ pub(crate) const fn give_back() {}
 mod tests {
     use super::*;
 
-    /// Runs in a process of its own: tests beside it need memory of their own.
+    /// Runs `memory_is_given_back` in a separate process, because concurrent tests would distort the memory
+    /// measurement.
     #[test]
     fn what_was_freed_is_given_back_before_it_counts() {
         let test = "resources::memory::tests::memory_is_given_back";
@@ -81,7 +83,7 @@ mod tests {
         let mut held: Vec<Vec<u8>> = (0..4_000).map(|_| vec![1; 20_000]).collect();
         let full = resident_bytes().unwrap();
         assert!(full > before + 60_000_000, "{before} to {full}");
-        // What is left keeps the end of the heap in use.
+        // Keep every 50th allocation, so that the end of the heap stays in use and cannot simply be trimmed.
         let mut n = 0;
         held.retain(|_| {
             n += 1;

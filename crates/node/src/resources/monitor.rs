@@ -1,5 +1,5 @@
-//! Measures the node's memory and disk. The decisions also depend on what the other nodes report: see
-//! `cluster.rs`.
+//! Periodically measures this node's memory and disk. Whether ingest is refused also depends on what the other nodes
+//! report; see `cluster.rs`.
 
 use crate::config::{Config, Limits};
 use crate::metrics::{Metrics, StorageMetrics, gauge_of};
@@ -18,13 +18,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-/// Interval between two measurements. Memory fills by some hundred megabytes in that time at most.
+/// Interval between two measurements. Memory usage grows by a few hundred megabytes at most in that time.
 const EVERY: Duration = Duration::from_millis(500);
-/// A node is quiet if it wrote less than [`QUIET_BYTES`] to its log in so many intervals.
+/// A node counts as quiet if it wrote less than [`QUIET_BYTES`] to its log during this many measurement intervals.
 const QUIET_INTERVALS: usize = 10;
 const QUIET_BYTES: u64 = 5 << 20;
 
-/// What the monitor measures, and where it reports. It needs a store that threads drive.
+/// The components that the resource monitor measures and reports to. The store must be driven by threads, not by tasks
+/// as in simulations.
 pub(crate) struct Monitor {
     pub(crate) config: Arc<Config>,
     pub(crate) store: StateStore,
@@ -34,8 +35,8 @@ pub(crate) struct Monitor {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Reports this node's usage to the cluster's resources and the metrics, and its distance from the limits to admission,
-/// until `stop` is cancelled.
+/// Measures this node's memory and disk until `stop` is canceled. Reports the usage to `ClusterResources` and the
+/// metrics, and the remaining margin to admission control.
 pub(crate) async fn watch(
     monitor: Monitor,
     raft: Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
@@ -83,7 +84,8 @@ pub(crate) async fn watch(
     }
 }
 
-/// Measures the disk. If it is short, backups lose the table files that only they still need.
+/// Measures the disk. If space is short and backups in progress pin obsolete table files, aborts those backups to free
+/// the files.
 fn measure(config: &Config, store: &StateStore, log: &Log) -> std::io::Result<Space> {
     let space = Space::measure(config, store, log)?;
     if !space.is_short() || space.store.backup_bytes == 0 {
@@ -109,13 +111,14 @@ fn show_space(gauges: &StorageMetrics, space: &Space) {
     gauges.disk_free_bytes_min.set(gauge_of(space.free_min()));
 }
 
-/// Memory use, in bytes, from which on the interfaces that hold most are refused first.
+/// Returns the memory usage, in bytes, above which the node counts as near its limit and refuses the fullest interfaces
+/// first.
 const fn near(memory_bytes: u64) -> u64 {
     memory_bytes / 8 * 7
 }
 
-/// Remaining share, in thousandths, of the range between being near a limit and reaching it; `None` if no limit is
-/// near. `disk` is the disk's headroom and floor.
+/// Returns how much of the margin between "near a limit" and the limit itself is left, in thousandths, for the scarcer
+/// of memory and disk. Returns `None` if no limit is near. `disk` is the disk's (headroom, floor).
 fn left(limits: &Limits, memory: Option<u64>, disk: Option<(u64, u64)>) -> Option<u64> {
     let part =
         |free: u64, of: u64| (u128::from(free.min(of)) * 1_000 / u128::from(of.max(1))) as u64;

@@ -1,7 +1,7 @@
-//! Removes the stored ids that have expired.
+//! Removes expired message ids from the store.
 //!
-//! Their rows are in the order of the ids, so no range covers the old ones. When another hour of an interface has expired,
-//! the leader reads that interface's rows in one pass, and names the expired ones in its commands.
+//! The rows are sorted by id, not by age, so no range deletion can cover the old ones. Each time another hour of an
+//! interface's ids expires, the leader scans all of that interface's rows, and lists the expired ids in its commands.
 
 use super::INTERFACES;
 use crate::leader::events::Event;
@@ -12,7 +12,7 @@ use ordo_storage::{Driver, MachineHandle, StateStore, StoreError};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Most rows that are read for one proposal.
+/// Maximum number of rows that are read for one proposal.
 const ROWS_AT_ONCE: usize = 50_000;
 
 pub(super) struct IdSweeper {
@@ -21,7 +21,7 @@ pub(super) struct IdSweeper {
     swept: BTreeMap<InterfaceId, Sequence>,
 }
 
-/// The rest of a pass over one interface.
+/// An unfinished scan of one interface's stored ids, which resumes at `from`.
 struct Pass {
     interface: InterfaceId,
     expired_through: Sequence,
@@ -87,7 +87,8 @@ impl IdSweeper {
         Ok(())
     }
 
-    /// Returns the next commands and the passes that remain. The store reports its failures itself.
+    /// Reads the next rows, and returns the resulting commands and the unfinished scans. Returns `None` if the read
+    /// fails; the store reports its failures itself.
     async fn read(&self, mut passes: Vec<Pass>) -> Option<(Vec<Command>, Vec<Pass>)> {
         let store = self.store.clone();
         let read = move || Some((next_commands(&store, &mut passes).ok()?, passes));

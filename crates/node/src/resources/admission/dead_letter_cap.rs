@@ -1,16 +1,19 @@
-//! The cap on the dead letters of all interfaces together, which halts ingest for the largest holders first.
+//! The cap on the dead letters of all interfaces together. Near the cap, ingest is halted for the interfaces with the
+//! most dead letters first.
 //!
-//! A dead letter takes less memory than the message that it was, so refusing ingest is enough to bound that memory.
+//! A dead letter takes less memory than the message did before it failed, so refusing ingest is enough to bound that
+//! memory.
 
 use super::Transient;
 use ordo_core::State;
 use ordo_wire::v1::Reason;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An interface may have so many times what is left below the cap: the largest is halted at about 90% of it at the earliest.
+/// An interface may have this many times the room that is left below the cap. No interface is therefore halted before
+/// the total reaches about 90% of the cap.
 const TIMES_LEFT: u64 = 10;
 
-/// The cap, and what follows from it for one interface.
+/// The cluster-wide cap on dead letters, and the resulting limit for each interface.
 pub(crate) struct DeadLetterCap {
     cap: AtomicU64,
     total: AtomicU64,
@@ -33,12 +36,14 @@ impl DeadLetterCap {
         self.cap.store(cap, Ordering::Relaxed);
     }
 
-    /// Follows the numbers of dead letters and interfaces. Runs on the machine thread.
+    /// Recomputes the limit for each interface from the state's numbers of dead letters and interfaces. Runs on the
+    /// machine thread.
     pub(crate) fn follow(&self, state: &State) {
         self.count(state.dead_letters(), state.interface_count() as u64);
     }
 
-    /// Half of an equal share is always allowed, so that no interface is halted for what others hold.
+    /// Recomputes the limit for each interface. Half of an equal share of the cap is always allowed, so that no
+    /// interface is halted only because of the dead letters of others.
     fn count(&self, total: u64, interfaces: u64) {
         let cap = self.cap.load(Ordering::Relaxed);
         let by_what_is_left = cap.saturating_sub(total).saturating_mul(TIMES_LEFT);
@@ -47,12 +52,12 @@ impl DeadLetterCap {
         self.allowed.store(allowed, Ordering::Relaxed);
     }
 
-    /// Dead letters that an interface may have now without being halted.
+    /// Returns the number of dead letters that an interface may currently have without its ingest being halted.
     pub(crate) fn allowed(&self) -> u64 {
         self.allowed.load(Ordering::Relaxed)
     }
 
-    /// The refusal for an interface that has so many dead letters, if it is halted.
+    /// Returns the refusal for an interface with this many dead letters, or `None` if that is within the limit.
     pub(crate) fn refusal(&self, interface: &str, dead_letters: u64) -> Option<Transient> {
         let allowed = self.allowed();
         (dead_letters > allowed).then(|| Transient {

@@ -1,4 +1,5 @@
-//! Remembers that an interface refuses a sender, for `ordo status`. The replicated state does not show that.
+//! Records that an interface is refusing a sender's messages, for `ordo status`. The replicated state does not show
+//! such refusals.
 
 use super::{InterfaceView, Transient};
 use ordo_wire::v1::Reason;
@@ -7,33 +8,37 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time after its last attempt for which a sender counts as waiting for a paused or draining interface.
+/// How long after its last attempt a sender still counts as waiting for a paused or draining interface.
 const WAITS_FOR: Duration = Duration::from_secs(600);
-/// The same for capacity, which returns without a change that would end the record.
+/// How long after its last attempt a sender still counts as waiting for capacity. This is short, because capacity
+/// returns without any change of the interface that would clear the record.
 const WAITS_FOR_CAPACITY: Duration = Duration::from_secs(30);
-/// Time for which a message that was refused for its size is shown. Its sender may never try again.
+/// How long the refusal of an oversized message stays in the status. The sender may never try again.
 const OVERSIZED_FOR: Duration = Duration::from_secs(3_600);
-/// Time for which refusals for capacity are ordinary back-pressure.
+/// Refusals for lack of capacity count as ordinary back-pressure, and are not reported, until they have lasted this
+/// long.
 const BACK_PRESSURE: Duration = Duration::from_secs(5);
 
-/// Refusals of one interface for one reason.
+/// A series of refusals by one interface for the same reason.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refusals {
     reason: Reason,
     first: Instant,
     latest: Instant,
-    /// The interface's last sequence at the latest one.
+    /// The interface's last sequence at the time of the latest refusal.
     sequence: u64,
-    /// The limit of the gateway that has refused a message for its size.
+    /// For an oversized message, the size limit in bytes of the gateway that refused it.
     gateway_bytes_max: u32,
 }
 
-/// The refusals for which a sender waits, and those for size. The status shows the first that continues.
+/// An interface's two records of refusals: first those that make a sender wait, then those of oversized messages. The
+/// status shows the first record that is still ongoing.
 pub(super) type RefusalRecords = [Option<Refusals>; 2];
 const OVERSIZED: usize = 1;
 
 impl InterfaceView {
-    /// Notes that a sender was refused. The reasons that it ignores show in the state.
+    /// Records that a sender was refused. Reasons that the replicated state already shows, such as a full window or a
+    /// restore hold, are ignored.
     pub(crate) fn note_refusal(&self, refusal: &Transient) {
         let reason = refusal.reason;
         let is_noted = matches!(reason, Reason::Paused | Reason::NodeFull);
@@ -42,7 +47,7 @@ impl InterfaceView {
         }
     }
 
-    /// Notes that a gateway with this limit has refused a message for its size.
+    /// Records that a gateway with this size limit has refused an oversized message.
     pub(crate) fn note_oversized(&self, gateway_bytes_max: u32) {
         self.note(Reason::TooLarge, gateway_bytes_max);
     }
@@ -70,7 +75,7 @@ impl InterfaceView {
         });
     }
 
-    /// Why and for how long a sender has been waiting.
+    /// Returns why and for how long a sender has been refused, if that is still ongoing and worth reporting.
     pub(crate) fn refusing(&self) -> Option<(Reason, Duration)> {
         let records = *self.refusals();
         let shown = records.into_iter().flatten().find(|refusals| {
@@ -81,7 +86,8 @@ impl InterfaceView {
         Some((shown.reason, shown.first.elapsed()))
     }
 
-    /// Forgets refusals after a change of the interface. One that lets a waiting sender in does nothing about a size.
+    /// Clears the recorded refusals after a change of the interface. If a sender was waiting for a pause to end, the
+    /// record of oversized messages is kept, because ending a pause does not fix a size limit.
     pub(super) fn end_refusals(&self) {
         let [waiting, oversized] = &mut *self.refusals();
         if waiting
@@ -99,7 +105,8 @@ impl InterfaceView {
     fn continues(&self, refusals: &Refusals) -> bool {
         let quiet = refusals.latest.elapsed();
         match refusals.reason {
-            // Messages that were admitted before the pause may still get their sequences.
+            // The last sequence is not compared here, because messages admitted before the pause may still get their
+            // sequences.
             Reason::Paused => quiet < WAITS_FOR,
             Reason::TooLarge => quiet < OVERSIZED_FOR,
             _ => {

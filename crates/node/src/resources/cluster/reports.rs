@@ -1,4 +1,4 @@
-//! Records what the other nodes report, and whether they can reach this one.
+//! Records what the other nodes report about their memory and disk, and whether they can reach this node.
 
 use super::{ClusterResources, Misplaced, NodeResources, PeerReport};
 use ordo_storage::Member;
@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time without a call from another node after which a node that reaches others counts as misplaced.
+/// Time without an incoming call after which this node considers itself unreachable or out of touch.
 pub(super) const UNCALLED: Duration = Duration::from_secs(10);
 
 impl ClusterResources {
-    /// Notes a node's answer: `None` if there was none.
+    /// Records the result of polling a node. `answer` is `None` if the node did not respond.
     pub(crate) fn report(&self, node_id: u64, answer: Option<&GetRoomResponse>) {
         let now = Instant::now();
         let mut state = self.lock();
@@ -32,8 +32,9 @@ impl ClusterResources {
             .retain(|node_id, _| members.contains_key(node_id));
     }
 
-    /// Checks that the other members find this node at its address in the membership. Every member asks every other one
-    /// about its capacity: a node that reaches others and is never called is elsewhere, or no member any more.
+    /// Checks that the other members can reach this node at its address in the membership, and returns a diagnosis if
+    /// not. Every member polls every other one, so a node that reaches others (`reached`) but is never called has moved
+    /// or has been removed.
     pub(crate) fn cut_off(&self, member: &Member, reached: bool) -> Option<Misplaced> {
         let since = self.lock().called.elapsed();
         if !reached || since < UNCALLED {
