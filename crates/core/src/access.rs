@@ -1,7 +1,7 @@
-//! Tokens, grants of roles and denied certificates.
+//! Access control state: tokens, role grants and denied certificates.
 //!
-//! They are part of the replicated state, so that a revocation reaches every node through the log. Apply only stores
-//! them. Nodes check each caller against a shared copy, so a call does not wait for the machine thread.
+//! This data is part of the replicated state, so that a revocation reaches every node through the log. Apply only
+//! stores the data. Nodes check each caller against a shared copy, so a call does not wait for the machine thread.
 
 use crate::ids::WallTime;
 use serde::{Deserialize, Serialize};
@@ -10,31 +10,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// What the identity of a token begins with, before its name.
+/// The prefix of a token's identity, which has the form `token:NAME`.
 pub const TOKEN_PREFIX: &str = "token:";
-/// What the identity of a client certificate begins with, before its common name.
+/// The prefix of a client certificate's identity. The certificate's common name follows the prefix.
 pub const CERTIFICATE_PREFIX: &str = "cert:";
-/// What the identity of an OpenID Connect token's holder begins with, before `ISSUER#SUBJECT`.
+/// The prefix of an OpenID Connect user's identity, which has the form `oidc:ISSUER#SUBJECT`.
 pub const OIDC_PREFIX: &str = "oidc:";
-/// What a group of such holders begins with, before its name. It has grants like an identity.
+/// The prefix of an OpenID Connect group, as in `group:NAME`. A group can have role grants like an identity.
 pub const GROUP_PREFIX: &str = "group:";
 
-/// What an identity may do.
+/// A set of permissions that can be granted to an identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
-    /// Sends messages and orders.
+    /// May send messages and multipart orders.
     Producer,
-    /// Processes messages in stages.
+    /// May process messages in stages.
     Worker,
-    /// Receives deliveries.
+    /// May receive deliveries.
     Consumer,
-    /// Sees status and history, but no contents.
+    /// May read status and history, but not message contents.
     Viewer,
-    /// A viewer that also sees contents.
+    /// A viewer that may also read message contents.
     Reader,
-    /// A viewer that also configures interfaces and decides about messages.
+    /// A viewer that may also configure interfaces and decide about messages, for example retry or skip them.
     Operator,
-    /// Every other role, and administration.
+    /// Includes every other role, and may also administer the cluster.
     Admin,
 }
 
@@ -50,7 +50,7 @@ impl Role {
         Self::Admin,
     ];
 
-    /// Returns true if this role may do all that `other` may.
+    /// Returns true if this role includes every permission of `other`.
     #[must_use]
     pub fn includes(self, other: Self) -> bool {
         match self {
@@ -60,7 +60,7 @@ impl Role {
         }
     }
 
-    /// Its name in commands and texts.
+    /// Returns the role's name as used in commands and human-readable output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -75,19 +75,21 @@ impl Role {
     }
 }
 
-/// A role on some interfaces.
+/// A role together with the scope in which the role applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RoleGrant {
     /// The role.
     pub role: Role,
-    /// The interfaces whose names begin with this; empty for all of them and the cluster itself.
+    /// The grant covers the interfaces whose names begin with this prefix. An empty prefix covers all interfaces and
+    /// the cluster itself.
     pub prefix: String,
-    /// A worker's stage or a consumer's destination; empty for all, and for the other roles.
+    /// The stage to which a worker's grant is limited, or the destination to which a consumer's grant is limited. Empty
+    /// means no limit, and is the only value for other roles.
     pub part: String,
 }
 
 impl RoleGrant {
-    /// The role on all interfaces and the cluster itself.
+    /// Returns a grant of `role` on all interfaces and on the cluster itself.
     #[must_use]
     pub const fn everywhere(role: Role) -> Self {
         Self {
@@ -97,14 +99,17 @@ impl RoleGrant {
         }
     }
 
-    /// Returns true if it allows `role` on `interface` in the stage or at the destination `part`. An empty name asks for
-    /// all of them, and `interface` may also be a prefix, which asks for all interfaces that begin with it.
+    /// Returns true if this grant allows acting as `role` on `interface`, in the stage or destination named `part`.
+    ///
+    /// An empty `part` asks about all stages or destinations. `interface` may also be a prefix, which asks about all
+    /// interfaces under that prefix.
     #[must_use]
     pub fn allows(&self, role: Role, interface: &str, part: &str) -> bool {
         self.covers(role, interface) && (self.part.is_empty() || self.part == part)
     }
 
-    /// Like [`Self::allows`], for at least one stage or destination.
+    /// Returns true if this grant allows acting as `role` on `interface` in at least one stage or destination.
+    /// [`Self::allows`] also checks which one.
     #[must_use]
     pub fn covers(&self, role: Role, interface: &str) -> bool {
         self.role.includes(role) && interface.starts_with(&self.prefix)
@@ -138,7 +143,7 @@ impl TokenHash {
 }
 
 impl fmt::Debug for TokenHash {
-    // Enough to tell replicas apart, and too little to check guesses against.
+    // Prints only the first byte: enough to notice that replicas differ, but too little to verify a guessed secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "TokenHash({:02x}..)", self.0[0])
     }
@@ -147,49 +152,52 @@ impl fmt::Debug for TokenHash {
 /// A bearer token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Hash of its secret.
+    /// The hash of the token's secret.
     pub hash: TokenHash,
-    /// Time of its creation.
+    /// The time at which the token was created.
     pub created: WallTime,
-    /// Time from which it is invalid; `None` for the first admin's token from the configuration.
+    /// The time at which the token expires. `None` for the first admin's token, which comes from the configuration and
+    /// never expires.
     pub expires: Option<WallTime>,
-    /// A revoked token is kept, so that its holder learns why it is refused.
+    /// True if the token is revoked. A revoked token is kept, so that its holder can be told why access is refused.
     pub revoked: bool,
 }
 
 impl Token {
-    /// Returns true if it has expired at `now`.
+    /// Returns true if the token has expired at `now`.
     #[must_use]
     pub fn has_expired(&self, now: WallTime) -> bool {
         self.expires.is_some_and(|expires| expires.0 <= now.0)
     }
 
-    /// Returns true if it is neither revoked nor expired at `now`.
+    /// Returns true if the token is neither revoked nor expired at `now`.
     #[must_use]
     pub fn is_valid(&self, now: WallTime) -> bool {
         !self.revoked && !self.has_expired(now)
     }
 }
 
-/// Everything that is replicated about access. Keys and values are shared, so a copy costs no allocation for each.
+/// The replicated access control state. Keys and values are reference-counted, so a clone does not allocate for each of
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// By identity.
+    /// All tokens, keyed by identity.
     pub(crate) tokens: BTreeMap<Arc<str>, Token>,
-    /// The identity of each token.
+    /// Maps the hash of a token's secret to the token's identity.
     pub(crate) by_hash: BTreeMap<TokenHash, Arc<str>>,
-    /// By identity; sorted, and never empty.
+    /// The role grants of each identity. Each list is sorted and never empty.
     pub(crate) grants: BTreeMap<Arc<str>, Arc<[RoleGrant]>>,
-    /// The identities that are admins on all interfaces. No group is among them, because it may have no members.
+    /// The identities that are admins on all interfaces. Groups are excluded, because a group may have no members.
     pub(crate) admins: BTreeSet<Arc<str>>,
-    /// Serial numbers of certificates, in lowercase hexadecimal without leading zeros.
+    /// The serial numbers of denied certificates, in lowercase hexadecimal without leading zeros.
     pub(crate) denied_serials: BTreeSet<Arc<str>>,
-    /// The tokens without grants, by the time from which they are invalid; 0 for revoked ones.
+    /// The eviction candidates: the identity of each token without role grants, ordered by the time at which the token
+    /// becomes invalid. That time is 0 for a revoked token.
     without_grants: BTreeSet<(WallTime, Arc<str>)>,
 }
 
 impl Access {
-    /// The token with this hash, and its identity.
+    /// Returns the identity and the token whose secret has this hash.
     #[must_use]
     pub fn token_with(&self, hash: &TokenHash) -> Option<(&Arc<str>, &Token)> {
         self.tokens.get_key_value(self.by_hash.get(hash)?)
@@ -201,18 +209,18 @@ impl Access {
         self.tokens.get(identity)
     }
 
-    /// Tokens in order, from the first identity after `after`.
+    /// Iterates over the tokens in order of identity, starting after the identity `after`.
     pub fn tokens_after(&self, after: &str) -> impl Iterator<Item = (&Arc<str>, &Token)> {
         self.tokens.range::<str, _>(following(after))
     }
 
-    /// The grants of an identity.
+    /// Returns the role grants of an identity, or `None` if there are none.
     #[must_use]
     pub fn grants_of(&self, identity: &str) -> Option<&Arc<[RoleGrant]>> {
         self.grants.get(identity)
     }
 
-    /// Grants in order, from the first identity after `after`.
+    /// Iterates over the role grants in order of identity, starting after the identity `after`.
     pub fn grants_after(
         &self,
         after: &str,
@@ -220,8 +228,8 @@ impl Access {
         self.grants.range::<str, _>(following(after))
     }
 
-    /// Returns true once there is an admin on all interfaces. From then on there always is one, though its credentials
-    /// may expire or be lost.
+    /// Returns true if some identity is an admin on all interfaces. Once true, this stays true, although the admin's
+    /// credentials may expire or be lost.
     #[must_use]
     pub fn has_admin(&self) -> bool {
         !self.admins.is_empty()
@@ -233,18 +241,20 @@ impl Access {
         self.denied_serials.contains(serial)
     }
 
-    /// The serial numbers that are denied.
+    /// Iterates over the serial numbers of the denied certificates.
     pub fn denied_serials(&self) -> impl Iterator<Item = &str> {
         self.denied_serials.iter().map(|serial| &**serial)
     }
 
-    /// The identity of a token that has no grants and is revoked or has expired at `now`.
+    /// Returns the identity of a token that may be evicted to make room for a new token: one that has no role grants,
+    /// and is revoked or has expired at `now`.
     pub(crate) fn evictable(&self, now: WallTime) -> Option<&Arc<str>> {
         let (invalid_from, identity) = self.without_grants.first()?;
         (*invalid_from <= now).then_some(identity)
     }
 
-    /// Adds, replaces or removes the token of an identity. No other identity may have its hash.
+    /// Adds or replaces the token of an identity, or removes it if `token` is `None`. The caller must ensure that no
+    /// other identity has a token with the same hash.
     pub(crate) fn set_token(&mut self, identity: &str, token: Option<Token>) {
         self.change(identity, |access| {
             if let Some(old) = access.tokens.remove(identity) {
@@ -258,7 +268,7 @@ impl Access {
         });
     }
 
-    /// Replaces the grants of an identity by these, which must be sorted.
+    /// Replaces the role grants of an identity with `grants`, which must be sorted.
     pub(crate) fn set_grants(&mut self, identity: &str, grants: &[RoleGrant]) {
         self.change(identity, |access| {
             let is_admin = grants.contains(&RoleGrant::everywhere(Role::Admin));
@@ -275,7 +285,7 @@ impl Access {
         });
     }
 
-    /// Changes an identity's token or grants, and keeps `without_grants` in step.
+    /// Runs `change`, which modifies the token or grants of `identity`, and then updates the `without_grants` index.
     fn change(&mut self, identity: &str, change: impl FnOnce(&mut Self)) {
         if let Some(before) = self.entry_without_grants(identity) {
             self.without_grants.remove(&before);

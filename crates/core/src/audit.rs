@@ -1,7 +1,7 @@
-//! The audit trail: rows that record what operators did, and are only ever appended.
+//! The audit trail: an append-only list of rows that record what operators did.
 //!
-//! Each row's hash covers the previous one, so a row that is changed or removed breaks the chain. Rows expire by whole
-//! days. The state keeps the hash before each day, so the remaining rows can still be verified.
+//! Each row's hash covers the previous row's hash, so changing or removing a row breaks the chain. Rows expire by whole
+//! days. The state keeps the hash that precedes each day, so the remaining rows can still be verified.
 
 use crate::hours::{hour_of, is_over};
 use crate::ids::{ClusterTime, WallTime};
@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 const DAY_HOURS: u32 = 24;
 
-/// SHA-256 over a row and the hash of the one before it.
+/// The SHA-256 hash of an audit row together with the previous row's hash.
 pub type AuditHash = [u8; 32];
 
 /// An operator's action that changed something.
@@ -21,23 +21,25 @@ pub type AuditHash = [u8; 32];
 pub struct AuditRow {
     /// Time of the action.
     pub at: WallTime,
-    /// Who asked for it: the caller's identity, or the unverified name that a caller without one gave.
+    /// Who requested the action: the caller's identity, or an unverified name if the caller had no identity.
     pub actor: String,
-    /// Why, as the caller says.
+    /// The reason that the caller gave.
     pub why: String,
-    /// What was done, in a word.
+    /// A one-word name of the action, such as `redrive`.
     pub action: String,
-    /// Name of the interface that it was done to; empty for the cluster.
+    /// The name of the affected interface; empty for an action on the cluster.
     pub interface: String,
-    /// To what, and what came of it.
+    /// A human-readable description of the action's target and result.
     pub detail: String,
-    /// Hash of this row and of all before it.
+    /// The chained hash, which covers this row and all earlier rows.
     pub hash: AuditHash,
 }
 
 impl AuditRow {
-    /// The hash that the row has to have: SHA-256 over the hash of the row before, its own number, its time in
-    /// milliseconds, and each text with its length; numbers in 8 bytes, big-endian.
+    /// Computes the chained hash of this row, given the previous row's hash `before` and this row's `number`.
+    ///
+    /// The result is the SHA-256 of the previous hash, the row number, the time in milliseconds, and each text field
+    /// preceded by its length. Numbers are encoded as 8 bytes, big-endian.
     #[must_use]
     pub fn hash_after(&self, before: &AuditHash, number: u64) -> AuditHash {
         let mut hash = Sha256::new();
@@ -59,22 +61,23 @@ impl AuditRow {
     }
 }
 
-/// Where the chain of audit rows stands.
+/// The state of the audit trail's hash chain: the latest row, and the anchors from which the retained rows can be
+/// verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditChain {
-    /// Number of the last row; they count from 1.
+    /// The number of the latest audit row. Rows are numbered from 1.
     pub last: u64,
-    /// Hash of the last row; zeros before the first.
+    /// The hash of the latest audit row; all zeros if there has been no row yet.
     pub hash: AuditHash,
-    /// The days on which rows that are still kept were added, oldest first.
+    /// The days that still have retained audit rows, oldest first.
     days: VecDeque<AuditDay>,
-    /// Stored in the [`AuditHead`].
+    /// The number of days for which audit rows are kept. This value is stored in the [`AuditHead`], not with the chain.
     #[serde(skip, default = "default_retention_days")]
     pub(crate) retention_days: u32,
 }
 
-/// The part of an [`AuditChain`] whose size does not depend on the retention. From feature level 3 on it is stored with
-/// every audit row and overrides the stored chain, which is written only when its days change.
+/// The fixed-size part of an [`AuditChain`]. From feature level 3 on, the head is written with every audit row and
+/// overrides the stored chain, so the much larger chain is written only when its list of days changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditHead {
     /// Number of the last row.
@@ -85,13 +88,14 @@ pub struct AuditHead {
     pub retention_days: u32,
 }
 
-/// A day of cluster time on which rows were added.
+/// A day of cluster time on which audit rows were added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AuditDay {
     /// Days since cluster time began.
     day: u32,
-    /// The last row before it, and its hash.
+    /// The number of the last audit row before this day.
     after: u64,
+    /// The hash of the last audit row before this day.
     anchor: AuditHash,
 }
 
@@ -117,7 +121,8 @@ impl AuditChain {
         self.retention_days
     }
 
-    /// Number and hash of the last row that is no longer kept: what the first one that is kept has to follow.
+    /// Returns the number and hash of the last expired audit row. Verification of the retained rows starts from this
+    /// hash.
     #[must_use]
     pub fn anchor(&self) -> (u64, AuditHash) {
         let first = self.days.front();
@@ -138,7 +143,7 @@ impl AuditChain {
         self.retention_days = head.retention_days;
     }
 
-    /// Makes a row the last one of the chain. Returns true if it is the first of its day.
+    /// Appends `row` to the chain and fills in its hash. Returns true if the row is the first of its day.
     pub(crate) fn add(&mut self, row: &mut AuditRow, now: ClusterTime) -> bool {
         let day = hour_of(now) / DAY_HOURS;
         let begins_day = self.days.back().is_none_or(|last| last.day != day);
@@ -155,7 +160,8 @@ impl AuditChain {
         begins_day
     }
 
-    /// Stops keeping the rows of days that are over for long enough. Returns true if that removed any.
+    /// Drops the days whose audit rows are past the retention period. Below feature level 7, the latest day is always
+    /// kept. Returns true if any day was dropped.
     pub(crate) fn forget(&mut self, now: ClusterTime, level: FeatureLevel) -> bool {
         let last_hour = |day: &AuditDay| (day.day * DAY_HOURS).saturating_add(DAY_HOURS - 1);
         let kept_hours = u64::from(self.retention_days) * u64::from(DAY_HOURS);

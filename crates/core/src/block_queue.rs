@@ -6,16 +6,18 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-/// Capacity that a short queue keeps while it has any entries.
+/// The minimum capacity to which a non-empty queue is shrunk.
 const KEPT: usize = 8;
 
-/// A queue of which there are many thousands with a few entries, and some with millions. What is beyond the first
-/// block is in blocks of the same size, so that no list is ever copied because it grows, and little space is left
-/// unused. Allocators round sizes up: `BLOCK` entries should take a power of two, or a little less.
+/// A FIFO queue that is compact both with a few entries (there are thousands of such queues) and with millions.
+///
+/// Entries beyond the first block are stored in blocks of `BLOCK` entries each, so growing never copies a long list and
+/// leaves little space unused. Allocators round sizes up, so `BLOCK` entries should take a power of two in bytes, or
+/// slightly less.
 #[derive(Clone)]
 pub(crate) struct BlockQueue<T, const BLOCK: usize> {
     first: VecDeque<T>,
-    /// What follows; all but the last block are full.
+    /// The blocks after `first`. All but the last of these blocks are full.
     rest: VecDeque<Vec<T>>,
     len: usize,
 }
@@ -43,7 +45,7 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
         }
     }
 
-    /// Entries for which there is memory.
+    /// Returns the number of entries for which memory is allocated.
     #[cfg(test)]
     pub(crate) fn capacity(&self) -> usize {
         let rest = self.rest.iter().map(Vec::capacity);
@@ -60,8 +62,8 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
         let first_length = self.first.len();
         if self.rest.is_empty() && first_length < BLOCK {
             if first_length == self.first.capacity() {
-                // Most queues have one entry at a time, for which the list would allocate space for four. And it would
-                // allocate more than a block.
+                // Grow by hand. `VecDeque` would allocate room for four entries although most queues hold one at a
+                // time, and its doubling could exceed the block size.
                 let capacity = match first_length {
                     0 => 1,
                     _ => (2 * first_length).clamp(4, BLOCK),
@@ -91,10 +93,11 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
         Some(entry)
     }
 
-    /// Releases the memory that entries took which are gone.
+    /// Frees the spare capacity that removed entries have left.
     pub(crate) fn release_memory(&mut self) {
         if self.len == 0 {
-            // What is kept would soon be in no cache, while the next entry gets memory that was in use a moment ago.
+            // Free everything. A retained buffer would soon drop out of the CPU cache, whereas a new allocation gets
+            // recently used memory.
             *self = Self::default();
             return;
         }
@@ -117,7 +120,7 @@ impl<T, const BLOCK: usize> Default for BlockQueue<T, BLOCK> {
 }
 
 impl<T: fmt::Debug, const BLOCK: usize> fmt::Debug for BlockQueue<T, BLOCK> {
-    // Equal replicas may have their entries in different blocks.
+    // Prints only the entries, because replicas with equal states may have different block boundaries.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).finish()
     }

@@ -1,7 +1,7 @@
 //! The contents of log entries: commands and their parameters.
 //!
-//! Every replica must get the same result from an entry, also after an upgrade. So a command carries all that apply
-//! cannot determine itself: the leader fills in times, random values and defaults before it proposes.
+//! Every replica must get the same result from an entry, also after an upgrade. A command therefore carries everything
+//! that apply cannot determine itself: the leader fills in times, random values and defaults before proposing.
 
 mod access;
 mod cluster;
@@ -51,34 +51,38 @@ use uuid::Uuid;
 /// One log entry: the commands of one proposal, applied in order.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The leader's cluster time at the proposal; `apply` takes the later of this and the state's.
+    /// The leader's cluster time at the proposal. Apply uses the later of this time and the state's current cluster
+    /// time.
     pub cluster_time: ClusterTime,
-    /// The leader's wall clock at the proposal, for people.
+    /// The leader's wall-clock time at the proposal, which apply uses for human-readable timestamps.
     pub wall_time: WallTime,
-    /// Position of the proposal in its leader's run.
+    /// The leader's numbering of this proposal, by which apply detects that an earlier proposal was lost.
     pub position: RunPosition,
-    /// The changes, in order.
+    /// The commands, in the order in which they are applied.
     pub commands: Vec<Command>,
-    /// The feature level that a node must support to apply it. An entry of [`FeatureLevel::V1`] is applied at that level,
-    /// any other at the state's.
+    /// The feature level that a node must support to apply this entry. An entry of [`FeatureLevel::V1`] is applied at
+    /// that level, and any other entry at the state's current level.
     pub level: FeatureLevel,
 }
 
-/// Identifies a proposal: the n-th of a leader's run.
+/// Identifies a proposal as the `n`-th of a *run*, which is a series of consecutively numbered proposals from one
+/// leader.
 ///
-/// A lost proposal must not let messages of later ones overtake its own. So ingests are executed only if `n` follows
-/// the last applied n of that run, and a higher (term, run) voids the lower ones.
+/// If a proposal is lost, the messages of later proposals must not overtake the lost ones. An entry's ingests are
+/// therefore executed only if `n` directly follows the last applied `n` of the same run. A higher `(term, run)`
+/// invalidates all lower runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunPosition {
     /// The Raft term the leader was elected in.
     pub term: u64,
-    /// Numbers a leader's runs within its term, starting at `(node_id << 32) + 1`.
+    /// Identifies one series of consecutive proposals within the term. A leader numbers its runs from
+    /// `(node_id << 32) + 1`.
     pub run: u64,
-    /// Counts the proposals of a run, from 1.
+    /// The number of this proposal within the run, from 1.
     pub n: u64,
 }
 
-/// A name and a value that travel with a message beside its payload.
+/// A message header: a name and a value that accompany the payload.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// The name.
@@ -88,13 +92,13 @@ pub struct Header {
 }
 
 impl fmt::Debug for Header {
-    // Values may hold patients' data.
+    // Prints only the value's length, because header values may contain patient data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ({} bytes)", self.name, self.value.len())
     }
 }
 
-/// One change, asked for by a client or by the leader itself.
+/// One request to change the state, from a client or from the leader itself.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "each variant is documented at its struct")]
 pub enum Command {
@@ -105,7 +109,7 @@ pub enum Command {
     Grant(Grant),
     GrantEnd(GrantEnd),
     GrantPrefix(GrantPrefix),
-    /// A consumer says what its receiver has.
+    /// A consumer reports the position that its receiver has stored.
     PresentPosition(PresentPosition),
     Answer(Answer),
     CreateInterface(Box<CreateInterface>),
@@ -164,7 +168,7 @@ const _: () = assert!(
 );
 
 impl Command {
-    /// The interface that the command is about; nil for one about the cluster.
+    /// Returns the interface that the command targets, or the nil id for a cluster-wide command.
     #[must_use]
     pub fn interface(&self) -> InterfaceId {
         match self {

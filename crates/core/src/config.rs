@@ -1,7 +1,7 @@
-//! An interface's configuration, with its defaults and its validation.
+//! An interface's configuration, with defaults and validation.
 //!
-//! It is validated, with its defaults filled in, before it is proposed. So apply can rely on its limits, and the
-//! defaults of a later version cannot change the meaning of an old entry.
+//! The leader fills in the defaults and validates a configuration before proposing it. Apply can therefore rely on the
+//! limits, and the defaults of a later version cannot change the meaning of an old entry.
 
 use crate::ids::{DestinationNumber, StageNumber};
 use crate::level::FeatureLevel;
@@ -22,52 +22,55 @@ use std::fmt;
 /// Configuration of an interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceConfig {
-    /// Stages in order. Without any, a message is READY on ingest.
+    /// The stages, in processing order. If there are none, a message is READY as soon as it is ingested.
     pub stages: Vec<StageConfig>,
     /// Destinations; at least one.
     pub destinations: Vec<DestinationConfig>,
-    /// Most unreleased sequences.
+    /// The maximum number of unreleased messages.
     pub window: u32,
-    /// Most released messages that the slowest destination has not acknowledged.
+    /// The maximum number of released messages that the slowest destination has not acknowledged.
     pub backlog: u64,
-    /// Finished messages remembered for deduplication.
+    /// The number of finished messages that are remembered in memory for deduplication.
     pub dedup_messages: u32,
     /// While true, ingest is refused and nothing is assigned; released messages are still delivered.
     pub paused: bool,
-    /// Largest payload in bytes.
+    /// The maximum payload size in bytes.
     pub payload_bytes_max: u32,
-    /// Most dead letters.
+    /// The maximum number of dead letters.
     pub dead_letters_max: u32,
-    /// Most bytes in the payloads of dead letters.
+    /// The maximum total payload size of the dead letters, in bytes.
     pub dead_letter_bytes_max: u64,
-    /// While true, ingest is refused and everything that is there is finished.
+    /// While true, ingest is refused, and the existing messages are processed and delivered as usual.
     #[serde(skip)]
     pub draining: bool,
-    /// What a message that failed in a stage does to those behind it.
+    /// The policy that decides whether later messages wait when a message fails in a stage.
     #[serde(skip)]
     pub on_failure: OnFailure,
-    /// Number of failures in a row, in release order, at which the interface halts; 0 for never.
+    /// The number of consecutive failed messages, in release order, at which the interface halts; 0 disables this
+    /// limit.
     #[serde(skip)]
     pub halt_after_failures: u32,
-    /// While true, the failure of a message with a key holds back the later ones of that key, and no others.
+    /// While true, a failed message that has a key blocks only the later messages with the same key.
     #[serde(skip)]
     pub hold_key: bool,
-    /// Hours for which the payloads of finished messages are kept; 0 for not at all.
+    /// Hours for which the payloads of finished messages are kept; 0 deletes a payload as soon as its message is
+    /// finished.
     #[serde(skip)]
     pub keep_payload_hours: u32,
     /// Hours for which the records of finished messages are kept.
     #[serde(skip, default = "record_hours")]
     pub keep_record_hours: u32,
-    /// Hours for which the stored ids of finished messages are kept. Since feature level 7.
+    /// Hours for which the ids of finished messages stay on disk for deduplication. Since feature level 7.
     #[serde(skip, default = "id_hours")]
     pub keep_id_hours: u32,
-    /// Headers by whose values messages can be found.
+    /// The names of the headers whose values are indexed for searching messages.
     #[serde(skip)]
     pub indexed_headers: Vec<String>,
     /// While true, messages can be found by their ids for as long as their records are kept.
     #[serde(skip)]
     pub index_message_ids: bool,
-    /// Time without a new message after which the interface is reported as silent, in milliseconds; 0 for never.
+    /// The time without a new message after which the interface is reported as silent, in milliseconds; 0 disables the
+    /// alarm.
     #[serde(skip)]
     pub silence_ms: u64,
     /// Headers whose values are kept for as long as the records of their messages. Since feature level 4.
@@ -76,36 +79,42 @@ pub struct InterfaceConfig {
     /// While true, the payload of a new message is also kept as it was ingested. Since feature level 5.
     #[serde(skip)]
     pub keep_original: bool,
-    /// The program that needs the interface; empty for none. Since feature level 5.
+    /// The name of the program that manages the interface, such as `jms-bridge`; empty for none. Since feature level 5.
     #[serde(skip)]
     pub managed_by: String,
-    /// Failed messages at which the circuit breaker opens; 0 turns it off. Since feature level 8.
+    /// The number of failed messages at which the circuit breaker opens; 0 disables the breaker. Since feature level 8.
     #[serde(skip)]
     pub breaker_failures: u32,
-    /// No setting: after a live change, apply keeps the stages of all lists here, by number. A free number has no name.
+    /// Internal state, not a user setting. After a live change of stages, apply keeps all current and former stages
+    /// here, indexed by stage number. The entry for an unused number has an empty name.
     #[serde(skip)]
     pub numbered_stages: Vec<StageConfig>,
 }
 
-/// What a failed message does to those behind it, once everything before it is released.
+/// The failure policy: whether later messages wait for a failed message. The policy takes effect once all earlier
+/// messages are released.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
-    /// Nothing: it is released as a skip marker.
+    /// Later messages do not wait. The failed message is released as a skip marker.
     #[default]
     Skip,
-    /// They wait until an operator decides, but no longer than this; then it is skipped.
+    /// Later messages wait until an operator decides or the time expires, after which the failed message is skipped.
     Hold {
-        /// Milliseconds since the failure, by the interface's clock.
+        /// The duration of the hold in milliseconds, counted from the failure. Time does not count while the interface
+        /// is paused.
         ms: u64,
     },
-    /// They wait until an operator decides, who is expected to do so within this time.
+    /// Later messages wait until an operator decides. The decision is expected within the given time, but the hold
+    /// continues after that.
     HoldThenHalt {
-        /// Milliseconds since the failure, by the interface's clock.
+        /// The time within which a decision is expected, in milliseconds from the failure. Time does not count while
+        /// the interface is paused.
         ms: u64,
     },
-    /// They wait until an operator decides.
+    /// Later messages wait until an operator decides.
     Halt,
-    /// For destinations only: those with the same key are parked until an operator decides, and the others go on.
+    /// Later messages with the same key are parked until an operator decides, and other messages proceed. Only a
+    /// destination can have this policy.
     HoldKey,
 }
 
@@ -121,7 +130,7 @@ impl fmt::Display for OnFailure {
     }
 }
 
-/// What an explicit rejection in a stage or at a destination leads to.
+/// The policy for an explicit rejection by a worker or a receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnReject {
     /// The message fails, like one that has run out of attempts.
@@ -143,59 +152,63 @@ impl fmt::Display for OnReject {
 /// One processing step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageConfig {
-    /// Name, shared by the whole cluster: workers subscribe to it across interfaces.
+    /// The stage's name. Names are cluster-wide: a worker subscribes to a name across interfaces.
     pub name: String,
-    /// Failed attempts at which a message is FAILED.
+    /// The number of failed attempts at which a message becomes FAILED.
     pub max_attempts: u32,
-    /// Lost workers at which a message is FAILED.
+    /// The number of losses (workers that disappeared or timed out) at which a message becomes FAILED.
     pub max_losses: u32,
-    /// Time that a worker has to report, in milliseconds.
+    /// The time within which a worker must report or extend its lease, in milliseconds.
     pub lease_ms: u32,
-    /// The first back-off, doubled with each attempt, in milliseconds.
+    /// The initial backoff in milliseconds, which doubles with each failed attempt.
     pub backoff_ms: u32,
-    /// The longest back-off, in milliseconds.
+    /// The maximum backoff in milliseconds.
     pub backoff_ms_max: u32,
-    /// Time that one worker may hold a message, however often it extends its lease, in milliseconds; 0 for no limit.
+    /// The maximum time for which one worker may hold a message, including lease extensions, in milliseconds; 0 for no
+    /// limit.
     #[serde(skip)]
     pub work_ms_max: u32,
-    /// Time for which a message may be deferred, from its first deferral in this stage, in milliseconds.
+    /// The maximum time for which this stage may keep deferring a message, counted from the first deferral, in
+    /// milliseconds.
     #[serde(skip, default = "deadline_ms")]
     pub deadline_ms: u64,
     /// The longest pause between two probes while the stage is suspended, in milliseconds.
     #[serde(skip, default = "pause_ms_max")]
     pub pause_ms_max: u32,
-    /// True if a worker may run it on the uncommitted result of the stage before it. Since feature level 4.
+    /// True if a worker may run this stage in the same assignment as the previous stage, on that stage's uncommitted
+    /// result. Since feature level 4.
     #[serde(skip)]
     pub chained: bool,
-    /// What a worker's `reject` leads to.
+    /// The policy for a worker's `reject` report.
     #[serde(skip)]
     pub on_reject: OnReject,
 }
 
-/// One named receiver.
+/// The configuration of one destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationConfig {
     /// Name, unique within the interface.
     pub name: String,
-    /// Number of `retry` answers at which a message is rejected.
+    /// The number of `retry` answers at which a message is treated as rejected.
     pub max_attempts: u32,
-    /// Most unacknowledged deliveries.
+    /// The maximum number of unacknowledged deliveries.
     pub max_in_flight: u32,
-    /// What a message that the receiver refused does to those behind it, for this destination alone.
+    /// The policy that decides whether this destination's later messages wait when the receiver refuses a message.
     #[serde(skip)]
     pub on_failure: OnFailure,
-    /// Consumers that may vanish with the same message in flight before it counts as rejected; 0 for any number.
+    /// The number of times that a consumer may disappear with the same message in flight before the message counts as
+    /// rejected; 0 for no limit.
     #[serde(skip)]
     pub max_losses: u32,
-    /// Number of refusals in a row at which the destination halts; 0 for never.
+    /// The number of consecutive refused messages at which the destination halts; 0 disables this limit.
     #[serde(skip)]
     pub halt_after_failures: u32,
-    /// What the receiver's rejection leads to.
+    /// The policy for a rejection by the receiver.
     #[serde(skip)]
     pub on_reject: OnReject,
 }
 
-// Values for configurations that were stored before these fields existed.
+// Serde defaults for configurations that were stored before the corresponding fields existed.
 const fn record_hours() -> u32 {
     RECORD_HOURS_DEFAULT
 }
@@ -304,7 +317,7 @@ impl ConfigError {
 /// Checks an interface's name: 1 to 255 bytes of `[A-Za-z0-9._/-]`.
 ///
 /// # Errors
-/// If the name is invalid; names the value and what is allowed.
+/// If the name is invalid. The error states the value and the allowed values.
 pub fn validate_interface_name(name: &str) -> Result<(), ConfigError> {
     validate_name("name", name, INTERFACE_NAME_BYTES_MAX)
 }
@@ -312,7 +325,7 @@ pub fn validate_interface_name(name: &str) -> Result<(), ConfigError> {
 /// Checks the name of an interface, a stage or a destination.
 ///
 /// # Errors
-/// If the name is invalid; names the `field`, the value and what is allowed.
+/// If the name is invalid. The error states the `field`, the value and the allowed values.
 pub fn validate_name(field: &str, name: &str, bytes_max: usize) -> Result<(), ConfigError> {
     let allowed = || format!("1 to {bytes_max} bytes of [A-Za-z0-9._/-]");
     if name.is_empty() || name.len() > bytes_max {
@@ -349,7 +362,8 @@ fn within<T: PartialOrd + ToString>(
     }
 }
 
-/// Checks that a field is [`within`] its bounds. The error has the field's name after `$prefix`.
+/// Checks with [`check_within`] that a configuration field lies between `$min` and `$max`, inclusive. The error names
+/// the field, preceded by `$prefix`.
 macro_rules! check_range {
     ($prefix:expr, $config:ident.$field:ident, $min:expr, $max:expr) => {{
         let field = format!("{}{}", $prefix, stringify!($field));
@@ -411,7 +425,8 @@ impl DestinationConfig {
     }
 }
 
-/// Adds the fields in which two configurations differ to a list, each with both values.
+/// Compares the listed fields of two configurations, and appends `field old → new` to `$changes` for each field that
+/// differs.
 macro_rules! compare {
     ($changes:ident, $of:expr, $old:ident, $new:ident: $($field:ident)+) => {$(
         if $old.$field != $new.$field {
@@ -422,7 +437,8 @@ macro_rules! compare {
 }
 
 impl InterfaceConfig {
-    /// What another configuration changes, for people, but for `paused` and `draining`.
+    /// Returns a human-readable list of the differences between this configuration and `new`, ignoring `paused` and
+    /// `draining`.
     pub(crate) fn changes(&self, new: &Self) -> Vec<String> {
         let old = self;
         let mut changes = Vec::new();
@@ -466,7 +482,7 @@ impl InterfaceConfig {
     /// Checks every value.
     ///
     /// # Errors
-    /// On the first invalid field; names the field, its value and what is allowed.
+    /// If a field is invalid. The error states the first such field, its value and the allowed values.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.stages.len() > STAGES_MAX {
             return Err(ConfigError::new(
@@ -489,7 +505,7 @@ impl InterfaceConfig {
         for (i, destination) in self.destinations.iter().enumerate() {
             destination.validate(i)?;
         }
-        // Checked after the names themselves, so that the names quoted here are short.
+        // Duplicates are checked after the names were validated, so that an error cannot quote an overlong name.
         distinct(
             "stages.name",
             self.stages.iter().map(|stage| stage.name.as_str()),
@@ -554,7 +570,7 @@ impl InterfaceConfig {
         validate_headers("kept_headers", &self.kept_headers, KEPT_HEADERS_MAX)
     }
 
-    /// The name of the first field `on_reject` that is `final`.
+    /// Returns the path of the first `on_reject` field that is set to `final`, such as `stages[0].on_reject`.
     fn final_rejection_field(&self) -> Option<String> {
         let stage = self
             .stages
@@ -568,7 +584,7 @@ impl InterfaceConfig {
         stage.or(destination.map(|i| format!("destinations[{i}].on_reject")))
     }
 
-    /// The settings in use that need a feature level above 2, each with that level, lowest first.
+    /// Returns the feature level and name of each setting in use that needs a level above 2, lowest level first.
     pub fn needed_levels(&self) -> impl Iterator<Item = (FeatureLevel, &'static str)> + use<> {
         let any = |has: fn(&DestinationConfig) -> bool| self.destinations.iter().any(has);
         #[rustfmt::skip]
@@ -605,7 +621,8 @@ impl InterfaceConfig {
         Some(number)
     }
 
-    /// The stage with a number; `None` for that of a message which has passed its stages.
+    /// Returns the stage with this number. `None` if the number is unused, or is the end marker of a message that has
+    /// passed all stages.
     #[must_use]
     pub fn stage(&self, number: StageNumber) -> Option<&StageConfig> {
         self.by_number()
@@ -613,7 +630,7 @@ impl InterfaceConfig {
             .filter(|stage| !stage.name.is_empty())
     }
 
-    /// The name of that stage, or else an empty one.
+    /// Returns the name of the stage with this number, or an empty string if there is no such stage.
     #[must_use]
     pub fn stage_name(&self, number: StageNumber) -> &str {
         self.stage(number).map_or("", |stage| &stage.name)
@@ -627,7 +644,8 @@ impl InterfaceConfig {
             .filter(|(_, stage)| !stage.name.is_empty())
     }
 
-    /// The same, indexed by number.
+    /// Returns all stages, including those that a live change has removed, as a slice indexed by stage number. An
+    /// unused number has an entry with an empty name.
     #[must_use]
     pub fn by_number(&self) -> &[StageConfig] {
         if self.numbered_stages.is_empty() {
@@ -656,8 +674,8 @@ impl StageConfig {
         check_range!(of, self.pause_ms_max, 1, PAUSE_MS_MAX)
     }
 
-    /// The back-off after `attempts` failed attempts, in milliseconds: exponential, with `jitter` reducing it by up to
-    /// half.
+    /// Returns the backoff after `attempts` failed attempts, in milliseconds. The backoff grows exponentially, and
+    /// `jitter` reduces it by up to half.
     #[must_use]
     pub fn backoff_after(&self, attempts: u32, jitter: u16) -> u64 {
         let doublings = attempts.saturating_sub(1).min(31);

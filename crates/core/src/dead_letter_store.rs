@@ -1,23 +1,25 @@
-//! Gives apply the whole row of a dead letter, of which an interface keeps only a summary in memory.
+//! Lets apply read a dead letter's full row, since an interface keeps only a summary in memory.
 //!
-//! This is the only read in apply. It is a trait, so that this crate does no I/O itself. A cache holds the rows that
-//! the store may not have yet, so the result is the same on every replica, whenever each of them last wrote.
+//! This is the only read from the store in apply. The read goes through a trait, so that this crate does no I/O itself.
+//! A cache holds the rows that may not be stored yet, so every replica gets the same result regardless of when it last
+//! wrote to its store.
 
 use crate::ids::{DeadLetterKey, InterfaceId};
 use crate::interface::DeadLetter;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The stored rows of dead letters. Only operators' commands read them: ingest, reports and answers never do.
+/// Read access to the stored rows of dead letters. Only operator commands read these rows; ingests, reports and answers
+/// never do.
 pub trait DeadLetterStore {
-    /// The row that the state's mutations have written last under this key.
+    /// Returns the dead letter that was last written under this key.
     ///
-    /// If a row that exists in the state can't be read, the caller of apply must stop without storing anything: this
-    /// replica's state is no longer that of the others.
+    /// If a dead letter exists in the state but its row cannot be read, the caller of apply must stop without storing
+    /// anything, because this replica has diverged from the others.
     fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter>;
 }
 
-/// Stands in for the store of a state that [keeps its dead letters in memory](crate::State::evict_dead_letters).
+/// An empty [`DeadLetterStore`], for a state that [keeps its dead letters in memory](crate::State::evict_dead_letters).
 #[derive(Clone, Copy, Debug)]
 pub struct NoStore;
 
@@ -27,12 +29,13 @@ impl DeadLetterStore for NoStore {
     }
 }
 
-/// Dead letters that were changed or read since the last eviction. The store may not have their latest rows yet.
+/// The full rows of the dead letters that were changed or read since the last eviction. The store may not have the
+/// latest versions yet.
 #[derive(Clone, Default)]
 pub(crate) struct DeadLetterCache(pub(crate) BTreeMap<(InterfaceId, DeadLetterKey), DeadLetter>);
 
 impl fmt::Debug for DeadLetterCache {
-    // Equal replicas evict at different times.
+    // Omits the contents, because replicas with equal states evict the cache at different times.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("DeadLetterCache")
     }

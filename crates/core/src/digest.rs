@@ -1,10 +1,11 @@
-//! The hash by which a repeated message is told from another one with the same id.
+//! The content hash that distinguishes a duplicate from a different message with the same id.
 
 use crate::command::Header;
 use crate::ids::Digest;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The headers of W3C Trace Context. Each try of a call has its own span, so they are no part of what a repeat repeats.
+/// The headers of W3C Trace Context. Each retry of a call has a new span, so these headers are ignored when a repeated
+/// call is compared with the first.
 pub const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
 /// The 128-bit hash of a producer's message: XXH3 over the payload's length, the payload, and each header's name and
@@ -14,7 +15,8 @@ pub fn digest(payload: &[u8], headers: &[Header]) -> Digest {
     digest_of(payload, headers.iter())
 }
 
-/// The same with the headers in order of their names, as it is used from feature level 5 on.
+/// Computes the [`digest`] with the headers sorted by name, so that their order does not matter. Used from feature
+/// level 5 on.
 #[must_use]
 pub fn digest_in_any_order(payload: &[u8], headers: &[Header]) -> Digest {
     if headers.is_sorted_by_key(|header| &header.name) {
@@ -23,8 +25,10 @@ pub fn digest_in_any_order(payload: &[u8], headers: &[Header]) -> Digest {
     digest_sorted(payload, headers.iter())
 }
 
-/// A producer that traces supplies the [`digest`] without the trace headers. This turns such a digest into one in which
-/// the order of the headers does not count, and leaves any other as it is.
+/// Makes a digest that a producer has supplied independent of the order of the headers.
+///
+/// A producer that uses tracing supplies the [`digest`] of the message without the trace headers. If `supplied` is such
+/// a digest, the result is the same digest over the sorted headers. Any other value is returned unchanged.
 #[must_use]
 pub fn supplied_in_any_order(supplied: Digest, payload: &[u8], headers: &[Header]) -> Digest {
     let is_sorted = without_trace(headers).is_sorted_by_key(|header| &header.name);

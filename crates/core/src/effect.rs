@@ -1,32 +1,32 @@
-//! Effects: what apply leaves for the leader to act on.
+//! Effects: notifications from apply that the leader has work to do.
 //!
 //! Apply does no I/O and runs on every replica, so it cannot assign or deliver anything itself. An effect only points
-//! at a place in the state, and the leader reads there what to do. A late or duplicate effect is therefore harmless.
+//! to a part of the state, from which the leader reads what to do. A late or duplicate effect is therefore harmless.
 
 use crate::breaker::DependencyId;
 use crate::ids::{DestinationNumber, InterfaceId, MessageId, Sequence, StageNumber};
 
-/// Tells the leader's loops where to look. Effects come at least once and can be derived afresh from the state
-/// ([`State::resume`](crate::State::resume)), so a new leader needs no history: each names a place, and the state says
-/// what to do there.
+/// Tells the leader loops which part of the state to check for work.
+///
+/// Effects are delivered at least once, and can be regenerated from the state with
+/// [`State::resume`](crate::State::resume), so a new leader needs no history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// A message is PENDING, and no worker holds it (any longer): it can be assigned for its stage from its
-    /// `not_before` on.
+    /// A message is PENDING and no worker holds it, so the leader can assign it once its `not_before` time has come.
     Work {
         /// The interface.
         interface: InterfaceId,
         /// The message.
         sequence: Sequence,
     },
-    /// A stage was suspended, tried or resumed, or the message with which it was tried has gone on otherwise.
+    /// A stage was suspended, probed or resumed, or its probe message was dealt with in another way.
     Stage {
         /// The interface.
         interface: InterfaceId,
         /// The stage.
         stage: StageNumber,
     },
-    /// The release watermark moved, or the message behind it may wait for something else now.
+    /// The watermark has moved, or the reason why the first unreleased message waits may have changed.
     Released {
         /// The interface.
         interface: InterfaceId,
@@ -38,7 +38,7 @@ pub enum Effect {
         /// The destination.
         destination: DestinationNumber,
     },
-    /// An order was begun, finished, abandoned or deleted with its interface, or was left open for too long.
+    /// A multipart order was begun, finished, abandoned or deleted with its interface, or has expired.
     Order {
         /// The interface.
         interface: InterfaceId,
@@ -50,7 +50,8 @@ pub enum Effect {
         /// The interface.
         interface: InterfaceId,
     },
-    /// A message has got through a dependency for which others may wait. A new leader finds that out by a probe.
+    /// A dependency has accepted a message, so the leader can wake messages that wait for that dependency. A new leader
+    /// does not get this effect, and detects the recovery with a probe instead.
     Passed {
         /// The message's interface.
         interface: InterfaceId,
@@ -62,7 +63,7 @@ pub enum Effect {
 const _: () = assert!(size_of::<Effect>() <= 40, "nearly every command has one");
 
 impl Effect {
-    /// The interface in which something changed.
+    /// Returns the interface that this effect refers to.
     #[must_use]
     pub const fn interface(&self) -> InterfaceId {
         match *self {

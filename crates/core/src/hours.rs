@@ -1,7 +1,7 @@
-//! Records the sequence at which each hour of an interface's finished messages began.
+//! Tracks the first sequence that an interface finished in each hour, for retention.
 //!
-//! Messages finish in order, so one entry per hour is enough to know which of them have expired. Expiry thus needs
-//! neither a time in memory for each message nor a read from the store.
+//! Messages finish in order, so one entry per hour is enough to tell which messages have expired. Expiry therefore
+//! needs neither a timestamp in memory for each message nor a read from the store.
 
 use crate::ids::{ClusterTime, Sequence};
 use serde::{Deserialize, Serialize};
@@ -13,15 +13,18 @@ const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 static RETENTION_HOUR_MS: AtomicU64 = AtomicU64::new(HOUR_MS);
 
-/// Milliseconds of cluster time in an hour of retention.
+/// Returns the length of an hour for retention purposes, in milliseconds of cluster time. This is a real hour unless a
+/// test has shortened it.
 #[must_use]
 pub fn retention_hour_ms() -> u64 {
     RETENTION_HOUR_MS.load(Ordering::Relaxed)
 }
 
-/// Shortens the hour of retention in this process, so that things expire within a test. `ordo` never calls it.
+/// Shortens the hour by which retention is measured in this process, so that data expires within a test. The `ordo`
+/// binary never calls this function.
 ///
-/// The length is not in the log, so a test must set the same one in every process that ever opens the cluster's data.
+/// The length is not recorded in the log, so a test must set the same length in every process that ever opens the
+/// cluster's data.
 pub fn shorten_retention_hour(ms: NonZeroU64) {
     RETENTION_HOUR_MS.store(ms.get(), Ordering::Relaxed);
 }
@@ -31,28 +34,29 @@ pub fn shorten_retention_hour(ms: NonZeroU64) {
 pub struct FinishedHour {
     /// Hours since cluster time began.
     pub hour: u32,
-    /// The first message that finished in it.
+    /// The first message that finished in this hour.
     pub from: Sequence,
 }
 
-/// The hours in which messages that still have a record finished, oldest first.
+/// An index from hours of cluster time to the first sequence of each hour, oldest first, for deciding what has expired.
 ///
-/// What most commands ask for stands beside the list, which is elsewhere in memory if it has several hours.
+/// `from` and `last` duplicate the values that most commands read, because a list of several hours is on the heap and
+/// would cost a cache miss.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hours {
     hours: SmallVec<[FinishedHour; 1]>,
-    /// The first message with a record, if there are hours.
+    /// The first sequence that the index covers. Meaningless if `hours` is empty.
     from: Sequence,
-    /// The last hour; 0 for none.
+    /// The latest hour in `hours`; 0 if the list is empty.
     last: u32,
 }
 
-/// The hour that a time falls into.
+/// Returns the number of the hour that contains `at`, counted from the start of cluster time.
 pub(crate) fn hour_of(at: ClusterTime) -> u32 {
     u32::try_from(at.0 / retention_hour_ms()).unwrap_or(u32::MAX)
 }
 
-/// Returns true if data of an hour that is kept for `kept_hours` may be removed: the hour ended that long ago.
+/// Returns true if the data of `hour` has expired, which means that the hour ended at least `kept_hours` ago.
 pub(crate) fn is_over(hour: u32, kept_hours: u64, now: ClusterTime) -> bool {
     u64::from(hour) + kept_hours < now.0 / retention_hour_ms()
 }
@@ -70,28 +74,30 @@ impl Hours {
         self.hours.to_vec()
     }
 
-    /// The first message with a record.
+    /// Returns the first sequence that the index covers, or `None` if the index is empty.
     #[must_use]
     pub(crate) fn from(&self) -> Option<Sequence> {
         (!self.hours.is_empty()).then_some(self.from)
     }
 
-    /// The first hour that is noted.
+    /// Returns the oldest hour in the index.
     pub(crate) fn first(&self) -> Option<u32> {
         self.hours.first().map(|hour| hour.hour)
     }
 
-    /// The last hour that is noted; 0 for none.
+    /// Returns the latest hour in the index, or 0 if the index is empty.
     pub(crate) fn last(&self) -> u32 {
         self.last
     }
 
-    /// Notes that a message finished, after all others. Returns true if it is the first of its hour.
+    /// Records that `sequence` finished at `now`. Sequences must be recorded in order. Returns true if this begins a
+    /// new hour.
     pub(crate) fn finished(&mut self, sequence: Sequence, now: ClusterTime) -> bool {
         self.finished_in(1, sequence, now)
     }
 
-    /// The same where `together` hours are noted as the first of them.
+    /// Records that `sequence` finished at `now`, in an index whose entries each span `together` hours and are labeled
+    /// with the first of them. Returns true if this begins a new entry.
     pub(crate) fn finished_in(
         &mut self,
         together: u32,
@@ -114,12 +120,12 @@ impl Hours {
         begins
     }
 
-    /// The hour in which a message finished.
+    /// Returns the hour in which `sequence` finished; `None` if the sequence is before the first hour in the index.
     pub(crate) fn of(&self, sequence: Sequence) -> Option<u32> {
         self.hour_with(sequence).map(|hour| hour.hour)
     }
 
-    /// The first message of the hour in which a message finished.
+    /// Returns the first sequence of the hour in which `sequence` finished.
     pub(crate) fn began(&self, sequence: Sequence) -> Option<Sequence> {
         self.hour_with(sequence).map(|hour| hour.from)
     }
@@ -129,7 +135,8 @@ impl Hours {
         self.hours.get(after.checked_sub(1)?)
     }
 
-    /// The last message of the hours whose `kept_hours` have passed; `last` is the last finished message.
+    /// Returns the last sequence that has expired under a retention of `kept_hours`. `last` is the last finished
+    /// sequence, which is the result if all hours have expired.
     pub(crate) fn over_through(
         &self,
         kept_hours: u64,
@@ -141,7 +148,8 @@ impl Hours {
         first.map_or(last, |first| Sequence(first.0 - 1))
     }
 
-    /// Drops the messages up to `through`; `last` is the last finished message. Returns true if that removed an hour.
+    /// Removes the sequences up to `through` from the index. `last` is the last finished sequence. Returns true if the
+    /// index changed.
     pub(crate) fn forget(&mut self, through: Sequence, last: Sequence) -> bool {
         if through >= last {
             let has_hours = !self.hours.is_empty();
@@ -155,7 +163,7 @@ impl Hours {
         self.from = through.next();
         self.hours.drain(..began);
         self.hours[0].from = self.from;
-        // The next message that began an hour may be the very next one.
+        // If `through` was the last message of its hour, that hour is now empty and is removed too.
         if self.hours.get(1).is_some_and(|next| next.from == self.from) {
             self.hours.remove(0);
         }

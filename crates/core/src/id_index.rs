@@ -1,64 +1,69 @@
-//! Finds an interface's messages by their ids: the unfinished ones and those remembered for deduplication.
+//! A compact hash index from message id to sequence, for an interface's unfinished messages and those remembered for
+//! deduplication.
 //!
-//! The index holds no ids, for the messages have them. It knows a message by its place, the low half of its sequence,
-//! and a byte of its id's hash: with the free slots between them some nine bytes each. They are in buckets, each as
-//! large as a cache line. Clients choose the ids and know the hash, so ids that don't fit into their bucket go to an
-//! ordered set: ids made to collide cost only what they would cost there, and other ids are not affected.
+//! The index does not store the ids, because the messages already hold them. For each message it stores the *place*,
+//! which is the low 32 bits of the sequence, and one byte of the id's hash. Including free slots, that takes about nine
+//! bytes per message. Entries are grouped in buckets of one cache line each. Clients choose the ids and know the hash
+//! function, so ids that do not fit into their bucket overflow into an ordered set. Deliberate collisions therefore
+//! cost no more than a lookup in that set, and do not affect other ids.
 //!
-//! A table that is full is rebuilt with more capacity. That is done for some thousand ids at most, so that nobody waits
-//! for it: beyond them there are several tables, of which one at a time is split in two. Only ids in buckets make a table
-//! full, so those that were made to collide are not moved again and again.
+//! A full table is rebuilt with more capacity. To keep that pause short, a table holds only a few thousand ids. A
+//! larger index has several tables, which are split one at a time (linear hashing). Only ids in buckets count toward a
+//! table's load, so colliding ids do not cause repeated rebuilds.
 
 use crate::ids::MessageId;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Places in a bucket.
+/// The number of entries that fit into one bucket.
 const BUCKET: usize = 12;
-/// Places of a bucket that are taken on average when its table is full.
+/// The average number of entries per bucket at which a table counts as full and is rebuilt.
 const BUCKET_FILL: usize = 8;
-/// Ids up to which a table that is full gets twice the capacity; beyond them it gets a quarter more. To rebuild it,
-/// every message in it is read from memory. Interfaces remember 1,000 ids by default, which then leave few slots empty.
+/// Up to this number of ids, a full table doubles its capacity, because each rebuild has to read the id of every
+/// message. Beyond that, a table grows by a quarter. The value is chosen so that the default of 1,000 remembered ids
+/// leaves few slots empty.
 const DOUBLED_UP_TO: usize = 1_024;
-/// Ids in a table, on average, from which on another one is added.
+/// The average number of ids per table at which another table is added.
 const TABLE: usize = 4_096;
 
 const _: () = assert!(size_of::<Bucket>() == 64, "a bucket fits into a cache line");
 
-/// Maps ids to places. Whoever asks has to say which id a place has.
+/// Maps message ids to places, which are the low 32 bits of sequences. The ids are not stored, so the caller must
+/// confirm each match and supply the id at a place when a table is rebuilt.
 #[derive(Clone, Default)]
 pub(crate) struct IdIndex {
     tables: SmallVec<[Table; 1]>,
-    /// Number of ids in buckets.
+    /// The number of ids in the buckets of all tables, excluding overflowed ids.
     len: usize,
 }
 
 #[derive(Clone, Default)]
 struct Table {
     buckets: Vec<Bucket>,
-    /// Ids that did not fit into their bucket.
+    /// The ids that did not fit into their bucket, each with its place (the low 32 bits of the sequence).
     elsewhere: BTreeSet<(MessageId, u32)>,
-    /// Number of ids in buckets.
+    /// The number of ids in the buckets, excluding overflowed ids.
     len: usize,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Bucket {
     places: [u32; BUCKET],
-    /// A byte of each id's hash; 0 where there is none.
+    /// One byte of each entry's id hash; 0 marks a free entry.
     tags: [u8; BUCKET],
-    /// Number of this bucket's ids that are elsewhere: for most it is 0, and the set need not be searched.
+    /// The number of this bucket's ids that are in the table's overflow set. For most buckets the count is 0, and a
+    /// lookup can skip that set.
     elsewhere: u32,
 }
 
 impl IdIndex {
-    /// Number of messages, but for those whose ids collide.
+    /// Returns the number of indexed messages, excluding those whose ids overflowed their bucket.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// An empty one that can take so many messages without being rebuilt.
+    /// Creates an empty index that can hold `messages` entries without being rebuilt.
     pub(crate) fn with_capacity(messages: usize) -> Self {
         let tables = messages.div_ceil(TABLE);
         let table = || Table::with_capacity(capacity_for(messages / tables));
@@ -68,7 +73,8 @@ impl IdIndex {
         }
     }
 
-    /// Places of the messages with this id, and now and then one that has another.
+    /// Returns the places (low 32 bits of the sequence) of the messages with this id. The result may include false
+    /// positives, so the caller must compare the ids.
     pub(crate) fn find(&self, id: MessageId) -> impl Iterator<Item = u32> {
         let hash = hash(id);
         let table = self.tables.get(self.table_of(hash));
@@ -77,7 +83,8 @@ impl IdIndex {
             .flat_map(move |table| table.find(hash, id))
     }
 
-    /// Reads what [`Self::find`] begins with; the value has no meaning.
+    /// Prefetches the bucket that [`Self::find`] will read for `id` into the CPU cache. The return value is
+    /// meaningless.
     pub(crate) fn read_ahead(&self, id: MessageId) -> u64 {
         let hash = hash(id);
         let table = self.tables.get(self.table_of(hash));
@@ -85,7 +92,7 @@ impl IdIndex {
         bucket.map_or(0, |bucket| bucket.elsewhere.into())
     }
 
-    /// Adds a message. `id_of` is the id at a place, also at this one.
+    /// Adds a message to the index. `id_of` must return the message id at any indexed place, including the new `place`.
     pub(crate) fn insert(
         &mut self,
         id: MessageId,
@@ -109,7 +116,7 @@ impl IdIndex {
         }
     }
 
-    /// Takes everything out of a table.
+    /// Empties the table at index `at`, and returns its entries as (id, place).
     fn take(
         &mut self,
         at: usize,
@@ -119,7 +126,7 @@ impl IdIndex {
         self.tables[at].take(id_of)
     }
 
-    /// Fills a table that is empty.
+    /// Rebuilds the empty table at index `at` from `entries`.
     fn put(&mut self, at: usize, entries: &[(MessageId, u32)]) {
         self.put_with_capacity(at, entries, capacity_for(entries.len()));
     }
@@ -144,7 +151,8 @@ impl IdIndex {
         }
     }
 
-    /// Releases the memory that messages took which were removed. `id_of` is the id at a place.
+    /// Merges and shrinks the tables after messages were removed. `id_of` must return the message id at any indexed
+    /// place.
     pub(crate) fn release_memory(&mut self, id_of: impl Fn(u32) -> Option<MessageId>) {
         while self.tables.len() > 1 && self.len < (self.tables.len() - 1) * TABLE / 2 {
             self.merge(&id_of);
@@ -158,8 +166,9 @@ impl IdIndex {
         }
     }
 
-    /// The table for ids with this hash. A number of tables that is no power of two is on its way to the next one: the
-    /// first ones are split already.
+    /// Returns the index of the table for this hash, by linear hashing. If the number of tables is not a power of two,
+    /// only the first tables have been split, and a hash that selects a missing table maps to the table that is yet to
+    /// be split.
     fn table_of(&self, hash: u64) -> usize {
         let all = self.tables.len().next_power_of_two();
         let at = hash as usize & (all - 1);
@@ -170,7 +179,7 @@ impl IdIndex {
         }
     }
 
-    /// Adds a table, which takes half of the ids of an earlier one.
+    /// Adds a table, and moves about half of the ids of an existing table into it.
     fn split(&mut self, id_of: &impl Fn(u32) -> Option<MessageId>) {
         let new = self.tables.len();
         self.tables.push(Table::default());
@@ -184,7 +193,7 @@ impl IdIndex {
         }
     }
 
-    /// Removes the last table, whose ids return to where they came from.
+    /// Removes the last table, and moves its ids back into the table from which it was split.
     fn merge(&mut self, id_of: &impl Fn(u32) -> Option<MessageId>) {
         let last = self.tables.len() - 1;
         if let Some(from) = split_from(last) {
@@ -196,18 +205,18 @@ impl IdIndex {
     }
 }
 
-/// The table from which one gets its first ids; the first table gets none.
+/// Returns the index of the table that is split to create table `new`; `None` for table 0.
 fn split_from(new: usize) -> Option<usize> {
     Some(new - (1 << new.checked_ilog2()?))
 }
 
-/// Capacity of a table for so many messages, and some more.
+/// Returns a table capacity for this number of messages, with an eighth to spare.
 const fn capacity_for(messages: usize) -> usize {
     messages + messages / 8 + 1
 }
 
 impl Table {
-    /// An empty table for so many messages.
+    /// Creates an empty table with room for `messages` entries.
     fn with_capacity(messages: usize) -> Self {
         Self {
             buckets: vec![Bucket::default(); messages.div_ceil(BUCKET_FILL)],
@@ -215,7 +224,7 @@ impl Table {
         }
     }
 
-    /// Takes everything out of it.
+    /// Empties the table, and returns its entries as (id, place).
     fn take(&mut self, id_of: &impl Fn(u32) -> Option<MessageId>) -> Vec<(MessageId, u32)> {
         let old = std::mem::take(self);
         let all = old
@@ -224,7 +233,7 @@ impl Table {
             .flat_map(|bucket| bucket.places.iter().zip(&bucket.tags));
         let mut places = Vec::with_capacity(old.len);
         places.extend(all.filter(|(_, tag)| **tag != 0).map(|(place, _)| *place));
-        // In a loop of its own, in which the processor waits for many messages at once.
+        // The ids are looked up in a separate tight loop, so that the CPU can overlap the cache misses.
         let mut entries = Vec::with_capacity(old.len + old.elsewhere.len());
         entries.extend(
             places
@@ -236,7 +245,7 @@ impl Table {
     }
 
     fn bucket_of(&self, hash: u64) -> usize {
-        // The upper half of the hash, scaled to the number of buckets, which fits into 32 bits.
+        // Scales the upper 32 bits of the hash to the number of buckets, which fits into 32 bits.
         (((hash >> 32) * self.buckets.len() as u64) >> 32) as usize
     }
 
@@ -250,7 +259,7 @@ impl Table {
         here.chain(elsewhere.into_iter().flatten().map(|(_, place)| *place))
     }
 
-    /// Adds a message. Returns true if its bucket had a free slot.
+    /// Adds a message. Returns true if the entry went into its bucket, and false if it overflowed.
     fn insert(&mut self, hash: u64, id: MessageId, place: u32) -> bool {
         let at = self.bucket_of(hash);
         let bucket = &mut self.buckets[at];
@@ -270,14 +279,14 @@ impl Table {
         }
     }
 
-    /// Removes a message. Returns true if it was in its bucket.
+    /// Removes a message. Returns true if the entry was in its bucket, and false if it had overflowed or was absent.
     fn remove(&mut self, hash: u64, id: MessageId, place: u32) -> bool {
         let at = self.bucket_of(hash);
         let Some(bucket) = self.buckets.get_mut(at) else {
             return false;
         };
         let mut here = bucket.places.iter().zip(&bucket.tags);
-        // A place belongs to one message only.
+        // Places are unique, so the place and tag identify the entry without comparing ids.
         match here.position(|entry| entry == (&place, &tag(hash))) {
             Some(position) => {
                 bucket.tags[position] = 0;
@@ -302,18 +311,18 @@ impl Bucket {
 }
 
 impl fmt::Debug for IdIndex {
-    // It follows from the messages.
+    // Omits the contents, which are derived from the interface's messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("IdIndex").finish_non_exhaustive()
     }
 }
 
-/// What a bucket keeps of a hash: never 0.
+/// Returns the byte of a hash that a bucket stores. The result is never 0, which marks a free entry.
 fn tag(hash: u64) -> u8 {
     ((hash >> 24) as u8).max(1)
 }
 
-/// Spreads ids of any version over the buckets, by multiplying the two halves as many hashes do.
+/// Hashes a UUID of any version with a folded multiplication of its two halves.
 fn hash(id: MessageId) -> u64 {
     let (upper, lower) = id.0.as_u64_pair();
     let product = u128::from(upper ^ 0x9e37_79b9_7f4a_7c15)

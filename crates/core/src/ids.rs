@@ -1,7 +1,7 @@
 //! Identifiers, counters and times.
 //!
-//! Most are plain numbers or UUIDs. Each has its own type, so that the compiler rejects a turn where an epoch is meant,
-//! or wall time where cluster time is.
+//! Most are plain numbers or UUIDs. Each is a newtype, so that the compiler catches a turn that is used as an epoch, or
+//! a wall-clock time that is used as cluster time.
 
 use crate::limits::{FIRST_SEQUENCE_MAX, KEY_BYTES_MAX};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The next one.
+            /// Returns this value plus one.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -55,7 +55,7 @@ macro_rules! number {
 }
 
 uuid_id!(
-    /// An interface's identity; its name is for people.
+    /// An interface's permanent identity. Unlike the human-readable name, the id is never reused.
     InterfaceId
 );
 uuid_id!(
@@ -63,16 +63,18 @@ uuid_id!(
     MessageId
 );
 uuid_id!(
-    /// A consumer's identity, stable over its reconnects.
+    /// A consumer's identity, which stays the same across reconnects.
     ConsumerId
 );
 
 number!(
-    /// A message's position in its interface: from its first sequence, without gaps. 0 means "before the first".
+    /// A message's number on its interface. Sequences count up from the interface's first sequence without gaps, and 0
+    /// means "before the first message".
     Sequence(u64)
 );
 number!(
-    /// Raised by every report, loss or redrive of a message that was applied; never reset.
+    /// The version number of a message or a destination, for detecting stale reports and decisions. Every applied
+    /// report, loss or redrive raises a message's turn, which is never reset.
     Turn(u32)
 );
 number!(
@@ -80,7 +82,8 @@ number!(
     Epoch(u64)
 );
 number!(
-    /// A stage's index in its interface's list, from 0.
+    /// Identifies a stage within its interface. The number is the stage's zero-based position, unless the stages were
+    /// changed live.
     StageNumber(u8)
 );
 number!(
@@ -88,30 +91,33 @@ number!(
     DestinationNumber(u8)
 );
 number!(
-    /// Raised by a restore from a backup, so that receivers can tell the histories apart.
+    /// The number of a cluster's history. Each restore raises the number, so that receivers can tell the histories
+    /// apart.
     Incarnation(u32)
 );
 number!(
-    /// Milliseconds in which the cluster had a leader. All periods are measured in it.
+    /// The number of milliseconds during which the cluster has had a leader. All timeouts and retention periods are
+    /// measured in this time.
     ClusterTime(u64)
 );
 number!(
-    /// Milliseconds since 1970 (UTC). For people and for the expiry of tokens; no period is measured in it.
+    /// Milliseconds since 1970 (UTC). Used for display and for token expiry, but never to measure a timeout or
+    /// retention period.
     WallTime(u64)
 );
 
-/// Bits of a [`BodyId`] that hold the origin; the others count the edits.
+/// The number of low bits of a [`BodyId`] that hold the origin. The remaining bits hold the edit number.
 const ORIGIN_BITS: u32 = 48;
 const _: () = assert!(
     2 * FIRST_SEQUENCE_MAX < 1 << ORIGIN_BITS,
     "as many sequences again fit after the highest first one"
 );
 
-/// Identifies a stored body, which is a payload with its headers: the message that was ingested with it, and how often
-/// it has been edited since.
+/// Identifies a stored *body*, which is a payload with its headers.
 ///
-/// That message's sequence is the *origin* of everything made from it. Bodies of one origin are never written over by an
-/// edit, so that the original stays with the message's history.
+/// The id consists of the origin, which is the sequence under which the message was ingested, and an edit number. All
+/// copies of a message share the origin. An edit adds a new body instead of overwriting one, so the message's history
+/// keeps the earlier contents.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BodyId(u64);
 
@@ -128,31 +134,32 @@ impl PartialOrd for BodyId {
 }
 
 impl BodyId {
-    /// The body as it was ingested under `origin`.
+    /// Returns the id of the unedited body that was ingested under `origin`.
     #[must_use]
     pub const fn of(origin: Sequence) -> Self {
         Self(origin.0)
     }
 
-    /// The first sequence of the message, and of everything made from it.
+    /// Returns the sequence under which the message was first ingested, which all its copies share.
     #[must_use]
     pub const fn origin(self) -> Sequence {
         Sequence(self.0 & ((1 << ORIGIN_BITS) - 1))
     }
 
-    /// Number of edits that made it; 0 for the ingested one.
+    /// Returns the body's edit number, which is 0 for the ingested body.
     #[must_use]
     pub const fn edits(self) -> u16 {
         (self.0 >> ORIGIN_BITS) as u16
     }
 
-    /// Where its payload is kept as it was before any stage, if the interface keeps originals.
+    /// Returns the id under which this body's payload is stored as it was before any stage, if the interface keeps
+    /// originals.
     #[must_use]
     pub const fn original(self) -> Self {
         self.edited(u16::MAX - self.edits())
     }
 
-    /// Another body of the same origin.
+    /// Returns the id of the body with the same origin and the edit number `edits`.
     #[must_use]
     pub const fn edited(self, edits: u16) -> Self {
         Self(self.origin().0 | (edits as u64) << ORIGIN_BITS)
@@ -174,14 +181,15 @@ impl fmt::Debug for BodyId {
     }
 }
 
-/// What messages of one patient or one order share: 1 to 255 bytes, chosen by the producer or by a stage.
+/// A value of 1 to 255 bytes that related messages share, such as a patient id. The producer or a stage chooses the
+/// key.
 ///
-/// It may identify a patient, so it is not for logs.
+/// A key may identify a patient, so it must not be logged.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageKey(Box<[u8]>);
 
 impl MessageKey {
-    /// A key of these bytes; `None` if there are none, or more than
+    /// Creates a key. Returns `None` if `bytes` is empty or longer than
     /// [`KEY_BYTES_MAX`](crate::limits::KEY_BYTES_MAX).
     #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
@@ -204,7 +212,7 @@ impl fmt::Debug for MessageKey {
 }
 
 impl MessageId {
-    /// The id of the `count`th message that the system makes from this one.
+    /// Derives a deterministic id for a copy of this message. `count` distinguishes the copies.
     #[must_use]
     pub fn derived(self, count: u64) -> Self {
         Self(Uuid::new_v5(&self.0, &count.to_be_bytes()))
@@ -221,14 +229,14 @@ impl Sequence {
         Self(1)
     }
 
-    /// The one before; 0 has none, and stays.
+    /// Returns the preceding sequence, saturating at 0.
     pub(crate) const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 }
 
 impl ClusterTime {
-    /// The time that does not come: the end of what only an operator ends.
+    /// A time that is never reached, used as the end of a suspension that only an operator can lift.
     pub const NEVER: Self = Self(u64::MAX);
 
     /// This time, `ms` milliseconds later.
@@ -238,11 +246,13 @@ impl ClusterTime {
     }
 }
 
-/// A producer's session, drawn once by a client that remembers which of its messages were not answered.
+/// A random number that identifies one producer across reconnects. The client generates the number once, and remembers
+/// which of the session's messages have had no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProducerSession(pub NonZeroU64);
 
-/// A 128-bit hash of a message's ingested bytes: tells a repeat from a conflict.
+/// A 128-bit hash of a message's ingested payload and headers, which distinguishes a duplicate from a conflicting
+/// message with the same id.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest(pub [u8; 16]);
 
@@ -288,7 +298,7 @@ impl DestinationSet {
         Self(self.0 & other.0)
     }
 
-    /// Its destinations, in ascending order.
+    /// Iterates over the destinations in the set, in ascending order.
     pub fn numbers(self) -> impl Iterator<Item = DestinationNumber> {
         let all = (0..16).map(DestinationNumber);
         all.filter(move |number| self.contains(*number))
@@ -322,12 +332,13 @@ impl FromIterator<DestinationNumber> for DestinationSet {
 pub struct DeadLetterKey {
     /// The sequence of the message that failed.
     pub sequence: Sequence,
-    /// The destination that rejected it; `None` if it failed in a stage, for all its destinations.
+    /// The destination that rejected the message; `None` if the message failed in a stage, and so for all destinations.
     pub destination: Option<DestinationNumber>,
 }
 
 impl DeadLetterKey {
-    /// The dead letter of a message that failed in a stage. It sorts before those of the message's destinations.
+    /// Returns the key for a message that failed in a stage. This key sorts before the per-destination keys of the same
+    /// sequence.
     #[must_use]
     pub const fn of(sequence: Sequence) -> Self {
         Self {
@@ -336,7 +347,8 @@ impl DeadLetterKey {
         }
     }
 
-    /// True if its message can still be redriven under its own sequence, while this is the release watermark.
+    /// Returns true if the dead letter can be redriven in place, under its own sequence: the message failed in a stage
+    /// and is still above `watermark`.
     #[must_use]
     pub fn is_in_place(self, watermark: Sequence) -> bool {
         self.destination.is_none() && self.sequence > watermark

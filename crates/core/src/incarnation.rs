@@ -1,7 +1,7 @@
-//! Incarnations: the histories of a cluster that restores separate.
+//! Incarnations, which number the histories of a cluster. Each restore begins a new one.
 //!
-//! Clients may still hold epochs, turns and derived ids of the history that was lost. All three are offset by the
-//! incarnation, so that they cannot match those of the new history (guarantee 20). The number is based on the time, so
+//! Clients may still hold epochs, turns and derived ids from the history that was lost. All three are offset by the
+//! incarnation, so that they cannot match values of the new history (guarantee 20). The number is based on the time, so
 //! two restores of one backup differ even if neither knows of the other.
 
 use crate::ids::{Epoch, Incarnation, WallTime};
@@ -10,43 +10,44 @@ use uuid::Uuid;
 
 /// 2025-01-01 00:00 UTC, in seconds since 1970.
 const FIRST_SECOND: u64 = 1_735_689_600;
-/// 2^32 divided by the golden ratio: consecutive incarnations get offsets that are far apart.
+/// 2^32 divided by the golden ratio. Multiplying by this constant gives consecutive incarnations turn offsets that are
+/// far apart.
 const TURN_MULTIPLIER: u32 = 0x9e37_79b1;
-/// Least distance between the turn offsets of two incarnations.
+/// The minimum distance between the turn offsets of two incarnations.
 const TURN_DISTANCE_MIN: u32 = 1 << 16;
-/// Incarnations that one choice tries.
+/// The maximum number of candidates that `Incarnation::choose` tries.
 const TRIED_MAX: usize = 1 << 16;
-/// Bits of an epoch below the incarnation.
+/// The number of low bits of an epoch that count within one incarnation. The incarnation occupies the higher bits.
 const EPOCH_BITS: u32 = 24;
 
 /// One restore in a cluster's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestorePoint {
-    /// The incarnation that it began.
+    /// The incarnation that the restore began.
     pub incarnation: Incarnation,
-    /// The incarnation that it continued.
+    /// The incarnation whose state was restored.
     pub previous: Incarnation,
-    /// The id of the cluster that it continued.
+    /// The id of the cluster whose state was restored.
     pub previous_cluster: Uuid,
-    /// The last log entry that both histories share; 0 if the previous incarnation has forked.
+    /// The index of the last log entry that the old and new histories share; 0 if the previous incarnation has forked.
     pub log_index: u64,
-    /// The number of the last audit row that both histories share; 0 after a fork too.
+    /// The number of the last audit row that the old and new histories share; 0 if the previous incarnation has forked.
     pub audit_number: u64,
-    /// The wall time of the last log entry that was kept.
+    /// The wall-clock time of the last log entry that the restore kept.
     pub restored_to: WallTime,
     /// The time of the restore.
     pub at: WallTime,
 }
 
 impl Incarnation {
-    /// That of a cluster that was never restored.
+    /// The incarnation of a cluster that was never restored.
     pub const FIRST: Self = Self(1);
 
-    /// The incarnation for a restore at `now`: above all `known` ones, not below the seconds since 2025, and with a
-    /// turn offset that is far from theirs. `None` if there is no such number.
+    /// Chooses the incarnation for a restore at `now`, or returns `None` if no number qualifies.
     ///
-    /// The time separates restores that do not know of each other, provided that neither finishes before its
-    /// [`Self::second_ends`].
+    /// The result is above all `known` incarnations, is at least the number of seconds since 2025, and has a turn
+    /// offset far from those of the known incarnations. Using the time keeps two restores apart that do not know of
+    /// each other, provided that neither finishes before the time that [`Self::second_ends`] returns.
     #[must_use]
     pub fn choose(known: impl IntoIterator<Item = Self>, now: WallTime) -> Option<Self> {
         let known: Vec<Self> = known.into_iter().chain([Self::FIRST]).collect();
@@ -62,20 +63,22 @@ impl Incarnation {
         candidates.map(Self).find(is_distant)
     }
 
-    /// The time from which [`Self::choose`] returns a higher incarnation even if it does not know this one.
+    /// Returns the time from which [`Self::choose`] picks a higher incarnation even if this incarnation is not among
+    /// the known ones.
     #[must_use]
     pub const fn second_ends(self) -> WallTime {
         WallTime((FIRST_SECOND + self.0 as u64 + 1) * 1_000)
     }
 
-    /// What a node adds to the turns that it sends to workers, and subtracts from those that it receives, both
-    /// wrapping. It is 0 in the first incarnation.
+    /// Returns the offset that a node adds to the turns that it sends to workers, and subtracts from those that it
+    /// receives, with wrapping. The offset keeps turns of different incarnations apart, and is 0 in the first
+    /// incarnation.
     #[must_use]
     pub const fn turn_offset(self) -> u32 {
         self.0.wrapping_sub(1).wrapping_mul(TURN_MULTIPLIER)
     }
 
-    /// The lowest epoch of its destinations.
+    /// Returns the lowest epoch that a destination can have in this incarnation.
     #[must_use]
     pub const fn first_epoch(self) -> Epoch {
         match self.0 {
@@ -84,8 +87,8 @@ impl Incarnation {
         }
     }
 
-    /// What is added to the count from which message ids are derived, so that no id of a lost history is given to
-    /// other contents. It is 0 in the first incarnation.
+    /// Returns the offset that is added to the counter from which the ids of copies are derived, so that an id from a
+    /// lost history is never reused for other contents. The offset is 0 in the first incarnation.
     pub(crate) const fn derived_id_offset(self) -> u64 {
         (self.0.saturating_sub(1) as u64) << u32::BITS
     }

@@ -1,8 +1,8 @@
 //! An interface in memory: its messages, destinations and dead letters.
 //!
-//! A cluster has tens of thousands of interfaces, most of them idle, and some with millions of messages. So what every
-//! command needs is packed into a few cache lines, and what is rarely used is boxed (`extras.rs`). Payloads and headers
-//! stay in the store.
+//! A cluster has tens of thousands of interfaces, most of them idle, and some with millions of messages. The fields
+//! that every command needs are therefore packed into a few cache lines, and rarely used fields are boxed
+//! (`extras.rs`). Payloads and headers stay in the store.
 
 mod activity;
 mod awaited;
@@ -101,7 +101,7 @@ use serde::{Deserialize, Serialize};
 use std::mem::offset_of;
 use std::sync::Arc;
 
-/// Unfinished messages, in blocks of 4 KiB.
+/// The queue of an interface's unfinished messages, allocated in blocks of 4 KiB.
 pub(crate) type Slots = BlockQueue<Slot, 39>;
 
 const _: () = assert!(
@@ -113,23 +113,25 @@ const _: () = assert!(
     "what is looked at most takes few cache lines"
 );
 
-/// An interface: a FIFO sequence of messages with its configuration, destinations and dead letters.
+/// An interface: a FIFO queue of messages, with its configuration, destinations and dead letters.
 ///
-/// Unfinished messages are in a ring, so that a sequence's slot is found by subtraction. A second ring below it holds
-/// the last finished ones, for deduplication.
+/// Unfinished messages are in the queue `slots`, where a sequence's position is found by subtraction. The queue
+/// `remembered` holds the finished messages just before them, for deduplication.
 ///
-/// Thousands of interfaces are in no cache, and each takes about nine cache lines. So the fields stay in this order: first
-/// what everyone looks at, in three lines, then what every command needs beside it, in one or two more.
+/// An interface takes about nine cache lines, and with thousands of interfaces most are not in the CPU cache. The field
+/// order is therefore fixed: first the fields that every reader needs, in three cache lines, and then the fields that
+/// every command needs, in one or two more.
 #[derive(Clone, Debug)]
 #[repr(C)]
 pub struct Interface {
-    /// Its identity.
+    /// The interface's id.
     pub id: InterfaceId,
-    /// Its name.
+    /// The interface's name.
     pub name: Arc<str>,
     /// The configuration.
     pub config: Arc<InterfaceConfig>,
-    /// What most interfaces have not. It is read without naming this field, and changed by naming it.
+    /// Rarely used fields, boxed to keep `Interface` small. Read them through `Deref`, and write them through this
+    /// field.
     pub(crate) rare: ExtrasParts,
     /// The last sequence assigned.
     pub last_sequence: Sequence,
@@ -137,89 +139,94 @@ pub struct Interface {
     pub watermark: Sequence,
     /// Destinations by number.
     pub destinations: Vec<Destination>,
-    /// Slots of `finished_through + 1 ..= last_sequence`.
+    /// The unfinished messages, which have the sequences `finished_through + 1 ..= last_sequence`.
     pub(crate) slots: Slots,
-    /// Set from its first restore on. It is not among the extras, which every interface of the cluster would have then.
+    /// The branch points and restore holds; `None` until the first restore. This field is not part of the boxed extras,
+    /// because a restore would then allocate the extras for every interface.
     pub(crate) restored: Option<Box<Restored>>,
 
-    /// Raised by a restore from a backup.
+    /// The current incarnation, which each restore raises.
     pub incarnation: Incarnation,
-    /// Sequences released as FAILED one after the other, without an operator's decision in between.
+    /// The number of consecutive sequences released as FAILED, with no operator decision in between.
     pub failures_in_a_row: u32,
-    /// The last sequence whose record is gone.
+    /// The sequence up to which the records of finished messages have expired.
     pub forgotten_through: Sequence,
-    /// Finishing times of the messages that have a record.
+    /// The hours in which the messages that still have a record finished, for expiring records and payloads.
     pub(crate) hours: Hours,
-    /// Changes since the mutations were last taken.
+    /// The parts of the interface that have changed since its rows were last saved.
     pub(crate) dirty: Dirty,
 
-    /// Finds messages in both rings by their ids.
+    /// The index by message id over `slots` and `remembered`.
     pub(crate) ids: IdIndex,
-    /// The last finished message whose payload is gone.
+    /// The sequence up to which the payloads of finished messages have expired.
     pub bodies_forgotten_through: Sequence,
     /// Version of the configuration, from 1.
     pub config_version: u64,
-    /// When it last accepted and delivered a message.
+    /// When the interface last accepted and last delivered a message.
     pub activity: Activity,
-    /// True while it is switched back: its new messages belong to another system.
+    /// True while the interface is switched back, so that its new messages belong to another system.
     pub forwarding: bool,
-    /// True while it accepts nothing because its first sequence is not set yet.
+    /// True while the interface refuses messages because its first sequence is not set yet.
     pub first_sequence_pending: bool,
-    /// What the finished messages of the current block of the search index lack.
+    /// The destinations that have had no message so far in the current block of 256 finished sequences. The search
+    /// index records them, so that queries can skip the block.
     pub(crate) block: BlockAbsence,
     /// Producers' sessions, the most recently active last.
     pub(crate) sessions: Vec<Session>,
-    /// The last finished messages, for deduplication.
+    /// The most recently finished messages, which are remembered for deduplication.
     pub(crate) remembered: Remembered,
-    /// Runs while the interface is not paused and its delivery is not held.
+    /// The interface's clock, by which failure holds and deadlines are measured. The clock stops while the interface is
+    /// paused or a restore holds its delivery.
     pub clock: Stopwatch,
-    /// Sequences released as FAILED so far.
+    /// The number of sequences released as FAILED so far.
     pub failed: u64,
-    /// Sequences released as FILTERED so far.
+    /// The number of sequences released as FILTERED so far.
     pub filtered: u64,
-    /// The hours in which terms were written by which messages can be found.
+    /// The time partitions of the search index that have rows for this interface.
     pub(crate) term_hours: Hours,
-    /// The sequence of its first message.
+    /// The sequence of the interface's first message.
     pub first_sequence: Sequence,
-    /// The last sequence that was accepted while it kept originals.
+    /// The last sequence that was accepted with a separately stored original payload (`keep_original`).
     pub originals_through: Sequence,
-    /// What queries need to know of its earlier configurations.
+    /// Facts about earlier configurations that queries need to interpret old records.
     pub config_history: ConfigHistory,
 }
 
-/// Reason why an interface accepts nothing but reads and a repair.
+/// Records why an interface is quarantined. A quarantined interface accepts only reads and `ordo interface repair`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quarantine {
     /// The name of the invariant that does not hold.
     pub invariant: String,
     /// The log entry whose command broke the invariant, or reported it broken.
     pub log_index: u64,
-    /// Time of the quarantine, for people.
+    /// The wall-clock time at which the quarantine began, for display.
     pub at: WallTime,
 }
 
-/// A producer that numbers its messages.
+/// The state of a producer that gives its messages its own consecutive numbers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Producer {
-    /// Its last number.
+    /// The last number that the producer has used.
     pub last: u64,
-    /// The message with that number.
+    /// The id of the message that had the producer's last number.
     pub message_id: MessageId,
-    /// Sequence of that message; `None` if it was refused for good.
+    /// The sequence of the producer's last message; `None` if that message was permanently refused.
     pub sequence: Option<Sequence>,
-    /// Hash of that message's contents. Since feature level 7, and stored as the row's extension.
+    /// The digest of the producer's last message. Since feature level 7, and stored in the row's extension.
     #[serde(skip)]
     pub digest: Option<Digest>,
 }
 
 impl Interface {
-    /// Reads something of each cache line that everyone looks at; the value has no meaning.
+    /// Prefetches the interface's most frequently read cache lines by reading one field of each. The return value is
+    /// meaningless.
     pub(crate) fn read_ahead(&self) -> u64 {
         let lengths = self.destinations.len() ^ self.slots.len();
         lengths as u64 ^ self.watermark.0 ^ self.id.0.as_u64_pair().0
     }
 
-    /// The same for what it leads to: this message, or the newest one and a destination where none is named.
+    /// Prefetches the heap data that the interface points to, including the slot of `sequence`. If `sequence` is 0,
+    /// prefetches the newest slot and the first destination instead. The return value is meaningless.
     pub(crate) fn read_parts_ahead(&self, sequence: Sequence) -> u64 {
         let newest = || self.slots.get(self.slots.len().wrapping_sub(1));
         let slot = self.slot(sequence).or_else(newest).map_or(0, read_slot);
@@ -232,17 +239,18 @@ impl Interface {
         let checkpoint = destination.map_or(0, |destination| destination.checkpoint.0);
         let lengths = self.config.stages.len() ^ self.dead_letters.len();
         let is_quarantined = self.quarantine.is_some();
-        // Queues and assignments share the name.
+        // The leader's queues and assignments clone the name's `Arc`, so its reference count is prefetched too.
         let name = if is_named { self.read_name() } else { 0 };
         slot ^ checkpoint ^ name ^ lengths as u64 ^ u64::from(is_quarantined)
     }
 
-    /// Reads the cache line that a clone of the name changes.
+    /// Prefetches the reference count of the interface's name, which cloning the name modifies.
     fn read_name(&self) -> u64 {
         Arc::strong_count(&self.name) as u64
     }
 
-    /// The same for what a command needs beside that.
+    /// Prefetches the additional data that applying `command` will read, such as a slot or an id bucket. The return
+    /// value is meaningless.
     pub(crate) fn read_ahead_for(&self, command: &Command) -> u64 {
         let slot = |sequence| self.slot(sequence).map_or(0, read_slot);
         let ids = |id| self.ids.read_ahead(id) ^ self.ids.len() as u64;
@@ -252,7 +260,8 @@ impl Interface {
             Command::Ingest(command) => ids(command.message_id) ^ session(),
             Command::Report(command) => slot(command.sequence),
             Command::Answer(command) => {
-                // One more that is finished takes the place of the oldest one.
+                // If the deduplication queue is full, finishing this message evicts the oldest entry, so that entry's
+                // id bucket is prefetched too.
                 let is_full = self.remembered.len() >= self.config.dedup_messages as usize;
                 let oldest = if is_full {
                     self.remembered.iter().next()
@@ -267,7 +276,7 @@ impl Interface {
         changes ^ messages
     }
 
-    /// A new interface, in its first incarnation.
+    /// Creates an empty interface in the first incarnation.
     pub(crate) fn new(id: InterfaceId, name: String, config: InterfaceConfig) -> Self {
         let destinations = vec![Destination::default(); config.destinations.len()];
         Self {
@@ -304,7 +313,7 @@ impl Interface {
         }
     }
 
-    /// The parts of the search index that have rows, by their first hours.
+    /// Returns the first hour of each time partition of the search index that has rows for this interface.
     #[must_use]
     pub fn index_hours(&self) -> Vec<u32> {
         self.term_hours
@@ -314,13 +323,14 @@ impl Interface {
             .collect()
     }
 
-    /// The last sequence that every destination is done with.
+    /// Returns the last sequence that every destination has finished.
     #[must_use]
     pub fn finished_through(&self) -> Sequence {
         Sequence(self.last_sequence.0.saturating_sub(self.slots.len() as u64))
     }
 
-    /// The slot of a message, until every destination is done with it.
+    /// Returns the in-memory state of an unfinished message; `None` if every destination has finished the message, or
+    /// the sequence is not assigned yet.
     #[must_use]
     pub fn slot(&self, sequence: Sequence) -> Option<&Slot> {
         let at = sequence.0.checked_sub(self.finished_through().0 + 1)?;
@@ -337,7 +347,7 @@ impl Interface {
         self.slots_after(self.finished_through())
     }
 
-    /// Slots of the messages that are not released, with their sequences, in order.
+    /// Iterates over the unreleased messages with their sequences, in order.
     pub(crate) fn unreleased(&self) -> impl DoubleEndedIterator<Item = (Sequence, &Slot)> {
         self.slots_after(self.watermark.max(self.finished_through()))
     }
@@ -368,7 +378,8 @@ impl Interface {
             .unwrap_or(self.watermark)
     }
 
-    /// The last sequence whose outcome has been counted and reported for every destination: up to it messages can finish.
+    /// Returns the last sequence whose outcome has been counted and reported to watches for every destination. Messages
+    /// up to this sequence can be finished.
     pub(crate) fn slowest_reported(&self) -> Sequence {
         if !self.has_work_left {
             return self.slowest_checkpoint();
@@ -377,7 +388,8 @@ impl Interface {
         reported.min().unwrap_or(self.watermark)
     }
 
-    /// Returns true if exactly the sequences after the slowest checkpoint have a slot; while work is left, at least those.
+    /// Returns true if exactly the sequences after the slowest checkpoint have a slot. While work is left for a
+    /// `Continue` command, earlier sequences may still have slots too.
     pub(crate) fn has_its_slots(&self) -> bool {
         let finished = self.last_sequence.0.checked_sub(self.slots.len() as u64);
         let slowest = self.slowest_reported().0;
@@ -385,7 +397,7 @@ impl Interface {
             .is_some_and(|finished| finished == slowest || self.has_work_left && finished < slowest)
     }
 
-    /// The last finished message whose payload has been kept for long enough.
+    /// Returns the last finished sequence whose payload is past the retention period.
     pub(crate) fn bodies_over_through(&self, now: ClusterTime) -> Sequence {
         match self.config.keep_payload_hours {
             0 => self.bodies_forgotten_through,
@@ -397,7 +409,7 @@ impl Interface {
         }
     }
 
-    /// Number of messages that some destination is not done with, and of orders that are not messages yet.
+    /// Returns the number of unfinished messages plus the number of open multipart orders.
     pub(crate) fn undelivered(&self) -> u64 {
         (self.slots.len() + self.orders.len()) as u64
     }
@@ -414,22 +426,22 @@ impl Interface {
         self.watermark.0.saturating_sub(self.finished_through().0)
     }
 
-    /// The invariant for which the interface is quarantined, or about to be. Nothing is assigned, sent or accepted
-    /// then.
+    /// Returns the name of the broken invariant if the interface is quarantined or about to be. Nothing is assigned,
+    /// sent or accepted in that state.
     #[must_use]
     pub fn quarantined(&self) -> Option<&str> {
         let quarantine = self.quarantine.as_deref();
         quarantine.map_or(self.suspect, |quarantine| Some(&quarantine.invariant))
     }
 
-    /// What the interface's clock shows, in milliseconds: it stands still while the interface is paused.
+    /// Returns the time on the interface's clock, in milliseconds. That clock stops while the interface is paused.
     #[must_use]
     pub const fn time_ms(&self, now: ClusterTime) -> u64 {
         self.clock.at(now.0)
     }
 
-    /// What a stage's clock shows, in milliseconds: it stands still while the interface is paused or the stage
-    /// suspended.
+    /// Returns the time on a stage's clock, in milliseconds. That clock stops while the interface is paused or the
+    /// stage is suspended.
     #[must_use]
     pub fn stage_time_ms(&self, stage: StageNumber, now: ClusterTime) -> u64 {
         let time_ms = self.time_ms(now);
@@ -437,26 +449,28 @@ impl Interface {
         stage.map_or(time_ms, |stage| stage.clock.at(time_ms))
     }
 
-    /// The outage that a stage waits for, while it is suspended.
+    /// Returns a stage's current outage; `None` unless the stage is suspended.
     #[must_use]
     pub fn outage(&self, stage: StageNumber) -> Option<&Outage> {
         self.stages.get(&stage)?.outage.as_ref()
     }
 
-    /// True if a chain may go on to a stage: it is chained, and not suspended.
+    /// Returns true if a worker's chain may continue into `stage`, which must be configured as chained and not be
+    /// suspended.
     #[must_use]
     pub fn chains_to(&self, stage: StageNumber) -> bool {
         let config = self.config.stage(stage);
         config.is_some_and(|config| config.chained) && self.outage(stage).is_none()
     }
 
-    /// The message with which a suspended stage is tried now.
+    /// Returns the message that is currently probing a suspended stage.
     #[must_use]
     pub fn probe(&self, stage: StageNumber) -> Option<Sequence> {
         self.outage(stage)?.probe.map(|(sequence, _)| sequence)
     }
 
-    /// The message that may be the cause of a stage's outages, as long as it waits in that stage.
+    /// Returns the message that is suspected of causing a stage's outages, if that message is still pending in the
+    /// stage.
     #[must_use]
     pub fn suspect_message(&self, stage: StageNumber) -> Option<&SuspectMessage> {
         let suspect = self.stages.get(&stage)?.suspect.as_ref()?;
@@ -464,7 +478,7 @@ impl Interface {
         (slot.status == Status::Pending && slot.stage == stage).then_some(suspect)
     }
 
-    /// The number of a stage's outages that have ended or go on.
+    /// Returns the number of outages that a stage has had, including an ongoing one.
     #[must_use]
     pub fn outages(&self, stage: StageNumber) -> u32 {
         let stage = self.stages.get(&stage);
@@ -491,7 +505,7 @@ impl Interface {
             .map_or("", |destination| destination.name.as_str())
     }
 
-    /// Adds the effects for everything that this interface has to do.
+    /// Appends an effect for all outstanding work of this interface, so that a new leader can pick up that work.
     pub(crate) fn resume(&self, effects: &mut Vec<Effect>) {
         let interface = self.id;
         let pending = self
@@ -515,11 +529,13 @@ impl Interface {
         }
     }
 
-    /// Applies a configuration. Destinations keep their state by name; new ones begin at the watermark.
+    /// Installs a new configuration. Existing destinations are matched by name and keep their state. New destinations
+    /// start at the watermark.
     ///
-    /// Receivers fence by epoch, so a destination that is removed and comes back under the same name must not see lower
-    /// epochs. New destinations therefore begin at the highest epoch there is. When one is removed, its placeholder keeps
-    /// that epoch. Without one, the remaining destinations take it over; they have nothing undelivered then.
+    /// Receivers fence by epoch, so a destination that is removed and later added again under the same name must not
+    /// get a lower epoch. New destinations therefore start at the interface's highest epoch. A removed destination's
+    /// placeholder preserves that epoch. If the update leaves no placeholder, the remaining destinations adopt the
+    /// highest epoch, which is safe because they have nothing undelivered then.
     pub(crate) fn configure(&mut self, config: InterfaceConfig, level: FeatureLevel) {
         let epochs = self
             .destinations
@@ -537,7 +553,8 @@ impl Interface {
                 .destinations
                 .iter()
                 .any(|destination| config.destination_number(&destination.name).is_none());
-        // Otherwise renaming the destination of a held interface would start its deliveries.
+        // If all existing destinations have an operator hold, new destinations inherit the holds. Otherwise renaming
+        // the destination of a held interface would start its deliveries.
         let existing = || {
             self.numbered_destinations()
                 .map(|(_, destination)| destination)
@@ -608,7 +625,7 @@ impl Interface {
     }
 }
 
-/// Reads several parts of a slot, which is longer than a cache line.
+/// Prefetches a slot by reading several of its fields, because a slot spans more than one cache line.
 fn read_slot(slot: &Slot) -> u64 {
     u64::from(slot.attempts) ^ slot.accepted_at.0 ^ u64::from(slot.stage.0)
 }

@@ -1,8 +1,8 @@
-//! All interfaces of the cluster, found by id.
+//! All interfaces of the cluster, indexed by id.
 //!
-//! Nearly every command begins with this lookup, so it uses a hash table. The table's order could differ between
-//! replicas, so nothing iterates over it. With thousands of interfaces, most time goes to cache misses, which reading
-//! ahead overlaps.
+//! Nearly every command begins with this lookup, so the index is a hash table. The table's order could differ between
+//! replicas, so nothing iterates over the table. With thousands of interfaces, most time goes to cache misses, which
+//! prefetching overlaps.
 
 use crate::command::Command;
 use crate::ids::{InterfaceId, Sequence};
@@ -14,18 +14,19 @@ use std::hash::BuildHasher;
 use std::hint::black_box;
 use std::sync::Arc;
 
-/// Number of interfaces from which on most of them are not in the processor's caches.
+/// The number of interfaces from which prefetching pays off, because most interfaces are then not in the CPU cache.
 const MANY: usize = 1_000;
-/// Interfaces added before another one whose configurations are compared with its own.
+/// The number of preceding interfaces that are searched for an equal configuration to share.
 const NEAR: usize = 8;
 
 /// The interfaces, by id.
 ///
-/// An interface is large, so the hash table holds only its place in a list, and not even its id: the table of 25,000
-/// takes 160 KiB, and stays in the processor's caches.
+/// An interface is large, so the hash table holds only an index into a list, and not even the id. The table for 25,000
+/// interfaces therefore takes 160 KiB and stays in the CPU cache.
 #[derive(Clone, Default)]
 pub(crate) struct Interfaces {
-    /// Its order has no effect, because nothing goes through it.
+    /// Indexes into `all`, hashed by interface id. Nothing iterates over this table, so its order cannot make replicas
+    /// diverge.
     places: HashTable<u32>,
     all: Vec<Interface>,
 }
@@ -50,7 +51,8 @@ impl Interfaces {
         Some(*self.places.find(hash(id), is_it)? as usize)
     }
 
-    /// Nearly always the interface with this id, without waiting for its memory to make sure.
+    /// Looks up an interface without comparing ids, which would wait for a cache miss. The result is occasionally the
+    /// wrong interface, so use it only for prefetching.
     #[inline]
     fn guess(&self, id: &InterfaceId) -> Option<&Interface> {
         self.all
@@ -67,8 +69,8 @@ impl Interfaces {
         self.share_config(&id);
     }
 
-    /// Has an interface use the configuration of one that was added shortly before it, if they are equal: thousands are,
-    /// and copies of it would have to be read from memory one after the other.
+    /// Makes an interface share the configuration `Arc` of a recently added interface, if the configurations are equal.
+    /// Thousands of interfaces have equal configurations, and separate copies would each cost a cache miss.
     pub(crate) fn share_config(&mut self, id: &InterfaceId) {
         let Some(place) = self.place(id) else {
             return;
@@ -98,7 +100,8 @@ impl Interfaces {
         Some(removed)
     }
 
-    /// See [`State::read_ahead`](crate::State::read_ahead).
+    /// Prefetches these messages and their interfaces into the CPU cache. See
+    /// [`State::prefetch`](crate::State::prefetch).
     pub(crate) fn read_ahead(&self, messages: impl Iterator<Item = (InterfaceId, Sequence)>) {
         if self.len() < MANY {
             return;
@@ -108,7 +111,8 @@ impl Interfaces {
         read(found.iter().copied());
     }
 
-    /// Reads a little of everything that these commands begin with, which one is about to apply.
+    /// Prefetches into the CPU cache the data that these commands will read first. Call this just before applying the
+    /// commands.
     pub(crate) fn read_ahead_for(&self, commands: &[Command]) {
         let mut found = Vec::with_capacity(commands.len());
         for command in commands {
@@ -129,15 +133,16 @@ impl Interfaces {
         }));
     }
 
-    /// Every interface, by id.
+    /// Iterates over all interfaces, sorted by id.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Interface> {
         let mut all: Vec<_> = self.all.iter().collect();
-        // Each is read once: to compare them in place would read all of them again and again.
+        // Cached keys read each interface once. A plain sort would read the interfaces again for every comparison, with
+        // a cache miss each time.
         all.sort_by_cached_key(|interface| interface.id);
         all.into_iter()
     }
 
-    /// Every interface, in the order in which they were added if none has been removed.
+    /// Iterates mutably over all interfaces. The order is the insertion order only if no interface has been removed.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Interface> {
         self.all.iter_mut()
     }
@@ -148,8 +153,8 @@ fn hash(id: &InterfaceId) -> u64 {
     FixedState::default().hash_one(id.0.as_u128())
 }
 
-/// Reads a little of each interface: first of all of them themselves, then of what they lead to. So the processor waits
-/// for many at once.
+/// Prefetches interfaces and their messages in two passes: first the interface structs, then the heap data that they
+/// point to. The loads within a pass are independent, so the CPU overlaps their cache misses.
 fn read<'a>(messages: impl Iterator<Item = (&'a Interface, Sequence)> + Clone) {
     let themselves = messages
         .clone()
@@ -160,7 +165,7 @@ fn read<'a>(messages: impl Iterator<Item = (&'a Interface, Sequence)> + Clone) {
 }
 
 impl fmt::Debug for Interfaces {
-    // Equal replicas may have their interfaces in different places.
+    // Prints the interfaces sorted by id, because replicas with equal states may store them in different orders.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.values()).finish()
     }

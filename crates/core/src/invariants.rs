@@ -1,7 +1,7 @@
-//! Invariants of the state: one name, one sentence and one predicate each.
+//! The invariants of the state. Each has a name, a human-readable sentence and a predicate.
 //!
-//! After every command the cheap ones are checked, for the interface and the message that the command was about: if one
-//! does not hold, apply quarantines the interface. All of them are checked, for everything, when a state is loaded,
+//! After every command, the cheap invariants are checked for the interface and the message that the command affected.
+//! If one is broken, apply quarantines the interface. A full check of all invariants runs when a state is loaded,
 //! before a quarantine is lifted, and after every apply batch in tests and simulations.
 
 use crate::ids::Sequence;
@@ -12,27 +12,30 @@ use smallvec::SmallVec;
 /// A condition that must hold for every interface.
 #[derive(Clone, Copy)]
 pub struct Invariant {
-    /// Its name.
+    /// The invariant's name, which a quarantine records.
     pub name: &'static str,
-    /// The condition as a sentence.
+    /// The condition as a human-readable sentence.
     pub sentence: &'static str,
-    /// The condition as code, by the part of the state that it is about.
+    /// The condition as code. The variant says which part of the state the predicate examines.
     pub holds: Predicate,
 }
 
-/// Scope of an invariant, which decides when it is checked.
+/// An invariant's predicate. The variant says what the predicate examines, and so when it is checked.
 #[derive(Clone, Copy)]
 pub enum Predicate {
-    /// About an interface's counters and destinations: checked after every command.
+    /// A predicate on an interface's counters and destinations, which is checked after every command.
     Counters(fn(&Interface) -> bool),
-    /// About each unfinished message: checked after every command, for the message changed and the one released last.
+    /// A predicate on each unfinished message. After every command, the predicate is checked for the changed message
+    /// and the last released message.
     Message(fn(&Interface, Sequence, &Slot) -> bool),
-    /// About each unfinished message's id: apply checks it where it gives an id to a message, in the one look-up that
-    /// it needs there in any case.
+    /// A predicate on each unfinished message's id. Instead of running this predicate after a command, apply checks the
+    /// id when assigning it, with a lookup that is needed anyway.
     Id(fn(&Interface, Sequence, &Slot) -> bool),
-    /// About each dead letter: checked after every command, for those of the message changed.
+    /// A predicate on each dead letter. After every command, the predicate is checked for the dead letters of the
+    /// changed message.
     DeadLetter(fn(&Interface, &DeadLetterSummary) -> bool),
-    /// About a sum over everything: checked only when everything is.
+    /// A predicate on the interface as a whole, such as a sum over all messages. The predicate runs only in a full
+    /// check, not after each command.
     Sum(fn(&Interface) -> bool),
 }
 
@@ -48,25 +51,31 @@ pub struct Violation {
     pub sentence: &'static str,
 }
 
-/// Promises that an unfinished message has a slot. Apply stops a command that finds one missing.
+/// The name of the invariant that every unfinished message has a slot. Apply aborts a command that finds a slot
+/// missing.
 pub(crate) const UNFINISHED: &str = "slots_are_the_unfinished";
-/// Promises that ids are unique. Apply gives no message an id that another one has.
+/// The name of the invariant that message ids are unique. Apply checks this invariant when it appends a message.
 pub(crate) const KNOWN: &str = "ids_are_known";
-/// Promises that dead letters are counted. Apply stops a command that finds a count missing.
+/// The name of the invariant that the dead letters' byte and reference counts are correct. Apply aborts a command that
+/// finds a count missing.
 pub(crate) const COUNTED: &str = "dead_letters_are_counted";
-/// Promises that a PENDING message is in a stage. Apply stops a command that finds the stage missing.
+/// The name of the invariant that a PENDING message is in an existing stage. Apply aborts a command that finds the
+/// stage missing.
 pub(crate) const IN_A_STAGE: &str = "pending_is_in_a_stage";
-/// Promises that everything that may be released is. A repair releases what is left.
+/// The name of the invariant that every releasable message has been released. `ordo interface repair` restores this
+/// invariant by releasing the rest.
 pub(crate) const WAITS: &str = "nothing_waits_on_the_dead";
 
-/// Makes two things of one list: [`ALL`], and [`first_broken_after`], which checks one invariant after the other without
-/// going through pointers. It runs after every command, where the pointers alone would cost more than the predicates.
+/// Generates two items from one list of invariants: [`ALL`], and [`first_broken_after`], which checks the invariants in
+/// turn with direct calls. That function runs after every command, where calls through function pointers would cost
+/// more than the predicates themselves.
 macro_rules! invariants {
     ($($invariant:expr),+ $(,)?) => {
-        /// All invariants. If only the last two are broken, they hold again once the work that is due is done.
+        /// All invariants. If only the last two are broken, doing the overdue finishing and releasing restores them.
         pub const ALL: &[Invariant] = &[$($invariant),+];
 
-        /// The first invariant of [`ALL`] that does not hold after a command that changed only `touched`.
+        /// Returns the name of the first invariant in [`ALL`] that is broken after a command that changed only
+        /// `touched`.
         fn first_broken_after(interface: &Interface, touched: &Touched<'_>) -> Option<&'static str> {
             $(
                 let invariant = $invariant;
@@ -310,7 +319,7 @@ invariants![
 ];
 
 impl Invariant {
-    /// Returns true if it holds for the whole interface.
+    /// Returns true if this invariant holds for the whole interface.
     fn holds(&self, interface: &Interface) -> bool {
         match self.holds {
             Predicate::Counters(holds) | Predicate::Sum(holds) => holds(interface),
@@ -324,7 +333,7 @@ impl Invariant {
         }
     }
 
-    /// Returns true if it still holds after a command that changed only `touched`.
+    /// Returns true if this invariant still holds after a command that changed only `touched`.
     #[inline]
     fn holds_after(&self, interface: &Interface, touched: &Touched<'_>) -> bool {
         match self.holds {
@@ -342,11 +351,11 @@ impl Invariant {
     }
 }
 
-/// Parts of an interface that a command may have changed, looked up once.
+/// The messages and dead letters that a command may have changed, looked up once for all invariants.
 struct Touched<'a> {
-    /// The message changed, and the one released last.
+    /// The message that the command changed, and the last released message.
     messages: [Option<(Sequence, &'a Slot)>; 2],
-    /// Dead letters of the message changed.
+    /// The dead letters of the message that the command changed.
     dead_letters: SmallVec<[&'a DeadLetterSummary; 2]>,
 }
 
@@ -359,7 +368,8 @@ pub fn sentence(name: &str) -> &'static str {
 }
 
 impl Interface {
-    /// Explains to an operator that the interface is quarantined, why, and what helps.
+    /// Returns a text for operators that explains why the interface is quarantined and what to do; `None` if it is not
+    /// quarantined.
     #[must_use]
     pub fn quarantine_text(&self) -> Option<String> {
         let invariant = self.quarantined()?;
@@ -376,14 +386,15 @@ impl Interface {
     }
 }
 
-/// The first invariant broken by a command that changed this message, if any.
+/// Runs the cheap checks after a command, and returns the name of the first broken invariant. `touched` is the message
+/// that the command changed, if any.
 pub(crate) fn broken_after_a_command(
     interface: &Interface,
     touched: Option<Sequence>,
 ) -> Option<&'static str> {
     let message = |sequence| Some((sequence, interface.slot(sequence)?));
     let changed = touched.and_then(message);
-    // To look for the dead letters of each message would cost more than everything else here.
+    // Skip the dead letter lookup where possible, because it would cost more than all the other checks together.
     let may_have_dead_letters = changed.is_none_or(|(_, slot)| slot.may_have_dead_letters());
     let dead_letters = match touched {
         Some(sequence) if may_have_dead_letters && !interface.dead_letters.is_empty() => {
@@ -401,7 +412,7 @@ pub(crate) fn broken_after_a_command(
 /// Checks every invariant on every interface, and that none is quarantined.
 ///
 /// # Errors
-/// Returns the first one that does not hold.
+/// Returns the first invariant that does not hold.
 pub fn check(state: &State) -> Result<(), Violation> {
     state.interfaces().try_for_each(|interface| {
         check_interface(interface)?;
@@ -414,7 +425,7 @@ pub fn check(state: &State) -> Result<(), Violation> {
 /// Checks every invariant on one interface.
 ///
 /// # Errors
-/// Returns the first one that does not hold.
+/// Returns the first invariant that does not hold.
 pub fn check_interface(interface: &Interface) -> Result<(), Violation> {
     match ALL.iter().find(|invariant| !invariant.holds(interface)) {
         None => Ok(()),

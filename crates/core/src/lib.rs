@@ -1,11 +1,13 @@
-//! Ordo's state machine: sequence, stage and release of every interface, in one deterministic whole.
+//! Ordo's deterministic state machine, which decides the sequence, stage and release of every message on every
+//! interface.
 //!
-//! Nothing here does IO, waits, reads a clock, draws a random number or iterates an unordered map. Changes come in as
-//! an [`Entry`] of the Raft log; [`State::apply`] answers each of its commands with a [`Reply`] and returns [`Effect`]s
-//! that the leader has to act on; [`State::take_mutations`] returns the rows to store.
+//! Nothing in this crate does I/O, blocks, reads a clock, draws a random number or iterates over an unordered map.
+//! Changes arrive as an [`Entry`] of the Raft log. [`State::apply`] answers each command of the entry with a [`Reply`],
+//! and returns [`Effect`]s that the leader has to act on. [`State::take_mutations`] returns the rows to store.
 //!
-//! No module uses one above it: `apply`, `save` and `load`; `invariants`; `state` and `mutation`; `interfaces`;
-//! `interface`; and what interfaces are made of.
+//! The modules are layered, and none uses a higher layer. From the top, the layers are: `apply`, `save` and `load`;
+//! `invariants`; `state` and `mutation`; `interfaces`; `interface`; and the data structures that an interface is built
+//! from.
 
 pub mod access;
 mod apply;

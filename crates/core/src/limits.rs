@@ -1,75 +1,84 @@
 //! The limits and defaults of the state machine.
 //!
-//! Several limits are safe only in relation to others. They are in one place, so that those relations can be asserted
-//! at compile time.
+//! Several limits are safe only in relation to others. All limits are in one place, so that those relations can be
+//! asserted at compile time.
 
-/// Bytes in an interface's name.
+/// The maximum length of an interface's name, in bytes.
 pub const INTERFACE_NAME_BYTES_MAX: usize = 255;
-/// Bytes in a stage's, destination's or producer's name.
+/// The maximum length of a stage's, destination's or producer's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Stages of one interface.
+/// The maximum number of stages of one interface.
 pub const STAGES_MAX: usize = 32;
-/// Lists of stages that one interface keeps after live changes, including the current one.
+/// The maximum number of stage lists that one interface keeps after live changes of its stages, including the current
+/// list.
 pub const STAGE_LISTS_MAX: usize = 16;
-/// Numbers for the stages of those lists, one of which stands for their end.
+/// The number of distinct stage numbers across all stage lists of one interface. One number is reserved to mark the end
+/// of the stages.
 pub const STAGE_NUMBERS_MAX: usize = 64;
-/// Destinations of one interface.
+/// The maximum number of destinations of one interface.
 pub const DESTINATIONS_MAX: usize = 16;
-/// Numbered producers of one interface.
+/// The maximum number of producers on one interface that give their messages their own numbers.
 pub const PRODUCERS_MAX: usize = 1_000;
-/// The last number that a producer may be said to have: there are always further ones.
+/// The highest value to which a producer's last number may be set. The limit leaves enough room that the numbering
+/// cannot overflow.
 pub const PRODUCER_SEQUENCE_MAX: u64 = u64::MAX >> 1;
 /// The highest sequence at which an interface may start.
 pub const FIRST_SEQUENCE_MAX: u64 = 100_000_000_000_000;
-/// Bytes of the reason of an operator hold.
+/// The maximum length of an operator hold's reason, in bytes.
 pub const HOLD_REASON_BYTES_MAX: usize = 255;
-/// Operator holds of one destination, each with another reason.
+/// The maximum number of operator holds on one destination, each with a different reason.
 pub const OPERATOR_HOLDS_MAX: usize = 8;
-/// Ids that are tried for one message made from another: those that a client has used before are skipped.
+/// The maximum number of derived ids that are tried for one copy of a message. An id that a client has already used is
+/// skipped.
 pub const DERIVED_IDS_TRIED: u32 = 1_000;
-/// Milliseconds by which wall clocks may differ, or one may step, before that counts as a wrong clock.
+/// The number of milliseconds by which wall clocks may differ, or a clock may jump, before the clock is considered
+/// wrong.
 pub const CLOCK_TOLERANCE_MS: u64 = 2_000;
-/// Headers of one message.
+/// The maximum number of headers of one message.
 pub const HEADERS_MAX: usize = 64;
-/// Bytes of one message's header names and values.
+/// The maximum total size of one message's header names and values, in bytes.
 pub const HEADER_BYTES_MAX: usize = 16 * 1024;
-/// Bytes of a reason given by a worker or a consumer; a longer one is refused.
+/// The maximum length of a reason from a worker or a consumer, in bytes. A longer reason is refused.
 pub const REASON_BYTES_MAX: usize = 1_024;
-/// Answers to checkpoint + 1 that a destination keeps for people.
+/// The maximum number of unsuccessful tries of its head that a destination keeps for display.
 pub const TRIES_MAX: usize = 8;
-/// Bytes of a reason that are kept with each of them: they are in memory, for every destination.
+/// The length in bytes to which the reason of a delivery try is truncated. The limit is low because every destination
+/// keeps these reasons in memory.
 pub const TRY_REASON_BYTES_MAX: usize = 256;
-/// Notes on one message that are kept.
+/// The maximum number of notes (late replies from receivers) that are kept for one message.
 pub const NOTES_MAX: usize = 8;
-/// Unmatched rejections of a destination whose ids are remembered, so that a repeated report counts once.
+/// The number of unmatched rejections per destination whose ids are remembered, so that a repeated report is counted
+/// only once.
 pub const UNMATCHED_IDS_MAX: usize = 64;
-/// Owed replies that a destination lists.
+/// The maximum number of replies owed by its receiver that one destination tracks individually.
 pub const OWED_REPLIES_MAX: usize = 10_000;
-/// Replies that may never come, of each of the two kinds. All interfaces get an equal share, up to [`OWED_REPLIES_MAX`].
+/// The cluster-wide budget for tracking replies that a receiver does not owe and may never send. The budget applies
+/// separately to requested and optional replies. Each interface gets an equal share, up to [`OWED_REPLIES_MAX`].
 pub const UNOWED_REPLIES_MAX: usize = 400_000;
-/// Replies that one request looks up, closes or marks as doubtful.
+/// The maximum number of awaited replies that one request looks up, closes or marks as doubtful.
 pub const REPLIES_AT_ONCE: usize = 256;
-/// Bytes of a note's code.
+/// The maximum length in bytes of the code in a note, which is a receiver's late reply.
 pub const NOTE_CODE_BYTES_MAX: usize = 32;
-/// Bytes of a note's text; a longer one is refused.
+/// The maximum length in bytes of the text in a note, which is a receiver's late reply. A longer text is refused.
 pub const NOTE_TEXT_BYTES_MAX: usize = 1_024;
-/// Bytes that are kept of a receiver's whole reply.
+/// The length in bytes to which a receiver's reply is truncated for storage.
 pub const REPLY_BYTES_MAX: usize = 16 * 1_024;
-/// Late rejections of one destination whose sequences are kept. Further ones are only counted.
+/// The maximum number of late rejections per destination whose sequences are kept. Further late rejections are only
+/// counted.
 pub const LATE_REJECTIONS_MAX: usize = 1_000;
-/// Bytes of the key that messages of one patient or order share.
+/// The maximum length of a message's key, in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
-/// Messages that one held key may park.
+/// The maximum number of messages that one key hold may park.
 pub const PARKED_MAX: usize = 10_000;
-/// Bytes of the state that a worker may keep with a message that it defers.
+/// The maximum size in bytes of the state that a worker may attach to a deferred message.
 pub const DEFER_STATE_BYTES_MAX: usize = 4 * 1_024;
-/// Time that a message may spend in one stage after its first deferral, in milliseconds, by default.
+/// The default for how long a message may stay in one stage after its first deferral, in milliseconds.
 pub const DEADLINE_MS_DEFAULT: u64 = 30 * 24 * 60 * 60 * 1_000;
-/// Most milliseconds that a stage may allow for that.
+/// The highest deferral deadline that a stage may configure, in milliseconds.
 pub const DEADLINE_MS_MAX: u64 = DEADLINE_MS_DEFAULT;
-/// Pause of a stage after a worker found something that it needs unavailable and named no time, in milliseconds.
+/// The pause of a stage after an `unavailable` report that gives no duration, in milliseconds.
 pub const PAUSE_MS_DEFAULT: u64 = 1_000;
-/// The longest pause between two probes of a suspended stage, by default, in milliseconds.
+/// The default for the longest pause between two probes of a suspended stage, in milliseconds.
 pub const PAUSE_MS_MAX_DEFAULT: u32 = 5 * 60 * 1_000;
 /// The longest pause between two probes that a stage may set, in milliseconds.
 pub const PAUSE_MS_MAX: u32 = 24 * 60 * 60 * 1_000;
@@ -79,134 +88,150 @@ pub const HOLD_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1_000;
 pub const SILENCE_MS_MIN: u64 = 1_000;
 /// Longest time of a silence alarm, in milliseconds.
 pub const SILENCE_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
-/// Edits of one message.
+/// The maximum number of edits of one message, including all its copies.
 pub const EDITS_MAX: u16 = 1_000;
-/// Sequences that one repair selects.
+/// The maximum number of sequences that one repair may select.
 pub const REPAIR_SEQUENCES_MAX: usize = 200_000;
-/// Bytes of a repair's id, and of the digest of its preview.
+/// The maximum length in bytes of a repair's id, and of the digest of its preview.
 pub const REPAIR_ID_BYTES_MAX: usize = 64;
-/// Finished repairs whose ids an interface remembers.
+/// The number of finished repairs whose ids an interface remembers.
 pub const REPAIRS_REMEMBERED: usize = 32;
-/// Separate runs of copies in the check of a repair. A further one is merged with the last.
+/// The maximum number of separate sequence ranges that a repair's check tracks. A further range is merged into the last
+/// one.
 pub const REPAIR_RUNS_MAX: usize = 64;
-/// Sequences since its plan among which the last command of a repair looks for new messages.
+/// The maximum number of sequences, appended since the plan was made, that a repair's last command scans for newly
+/// arrived messages. With more, the leader has to plan again.
 pub const REPAIR_ARRIVALS_MAX: u64 = 10_000;
-/// Headers by whose values an interface's messages can be found.
+/// The maximum number of header names that an interface may index for searching.
 pub const INDEXED_HEADERS_MAX: usize = 8;
-/// Headers whose values an interface keeps with its records.
+/// The maximum number of header names whose values an interface may keep with its records.
 pub const KEPT_HEADERS_MAX: usize = 8;
-/// Bytes of such a value that are kept.
+/// The length in bytes to which the value of a kept header is truncated.
 pub const KEPT_VALUE_BYTES_MAX: usize = 256;
-/// Events of one log entry that a watch gets in one row.
+/// The maximum number of watch events in one stored row. A log entry with more events gets several rows.
 pub const WATCH_EVENTS_MAX: usize = 1_000;
-/// Days of cluster time for which audit rows are kept, by default, plus the rest of their own day.
+/// The default retention of audit rows in days of cluster time, counted from the end of the day on which a row was
+/// written.
 pub const AUDIT_DAYS_DEFAULT: u32 = 90;
-/// Most days for which audit rows may be kept.
+/// The maximum retention of audit rows, in days.
 pub const AUDIT_DAYS_MAX: u32 = 3_660;
-/// Tokens, including revoked and expired ones. At the limit a new one evicts one of those that has no grants.
+/// The maximum number of tokens, including revoked and expired ones. At the limit, a new token evicts a revoked or
+/// expired token that has no role grants.
 pub const TOKENS_MAX: usize = 100_000;
-/// Bytes of a token's name.
+/// The maximum length of a token's name, in bytes.
 pub const TOKEN_NAME_BYTES_MAX: usize = 200;
-/// Bytes of an identity, with its prefix.
+/// The maximum length of an identity in bytes, including its prefix.
 pub const IDENTITY_BYTES_MAX: usize = 255;
-/// Identities that have grants.
+/// The maximum number of identities that have role grants.
 pub const IDENTITIES_MAX: usize = 100_000;
-/// Grants of one identity.
+/// The maximum number of role grants of one identity.
 pub const GRANTS_PER_IDENTITY_MAX: usize = 256;
-/// Serial numbers of denied certificates.
+/// The maximum number of denied certificate serial numbers.
 pub const DENIED_SERIALS_MAX: usize = 10_000;
-/// The `breaker_failures` of the safe preset.
+/// The value of `breaker_failures` that the safe configuration preset sets.
 pub const BREAKER_FAILURES_DEFAULT: u32 = 5;
-/// The lowest `breaker_failures`. With 1, no bad message could ever fail.
+/// The lowest allowed `breaker_failures`. With 1, every failure would open the circuit breaker and be excused, so no
+/// bad message could ever fail.
 pub const BREAKER_FAILURES_MIN: u32 = 2;
-/// The highest `breaker_failures`, and the length of a breaker's lists.
+/// The highest allowed `breaker_failures`, which is also the length of a circuit breaker's lists of recent failures.
 pub const BREAKER_FAILURES_MAX: u32 = 20;
-/// Most breakers. Beyond that, a new one replaces one that has had no failure for long.
+/// The maximum number of circuit breakers. At the limit, a new breaker replaces one that has had no failure for a long
+/// time.
 pub const BREAKERS_MAX: usize = 100_000;
-/// Time without a failure after which a breaker may be removed, in milliseconds.
+/// The time without a failure after which a circuit breaker may be evicted, in milliseconds.
 pub const BREAKER_KEPT_MS: u64 = 7 * 24 * 3_600_000;
-/// Most failed messages that are listed with a dependency's outages. The status shows the others by their reasons only.
+/// The maximum number of failed messages that are attributed to a dependency's outages. The status shows any further
+/// failed messages grouped only by their reasons.
 pub const CASUALTIES_MAX: usize = 10_000;
-/// Listed final rejections, in all interfaces together, from which on rejections are not final and leave dead letters.
+/// The cluster-wide limit on final rejections that are listed for an operator. At the limit, further rejections are not
+/// final and leave dead letters.
 pub const LISTED_REJECTIONS_MAX: u64 = 1_000_000;
-/// Time between two probes of a dependency, in milliseconds.
+/// The longest time between two probes of a failing dependency, in milliseconds.
 pub const PROBE_MS: u64 = 15_000;
-/// Bytes of the name that an operator gives.
+/// The maximum length in bytes of the operator name that an audit row records.
 pub const ACTOR_BYTES_MAX: usize = 255;
-/// Items of one order that comes in parts.
+/// The maximum number of items in one multipart order.
 pub const ORDER_ITEMS_MAX: usize = 10_000;
-/// Orders of one interface that have no sequence yet.
+/// The maximum number of unfinished multipart orders on one interface.
 pub const ORDERS_MAX: usize = 10_000;
-/// Time that a producer has to finish an order, by default, in milliseconds.
+/// The default time within which a producer must finish a multipart order, in milliseconds.
 pub const ORDER_TTL_MS_DEFAULT: u64 = 24 * 60 * 60 * 1_000;
-/// Most milliseconds that a producer may ask for.
+/// The longest time to live that a producer may request for a multipart order, in milliseconds.
 pub const ORDER_TTL_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
-/// Bytes of a payload, by default.
+/// The default limit on the size of a payload, in bytes.
 pub const PAYLOAD_BYTES_DEFAULT: u32 = 1024 * 1024;
-/// Most bytes of a payload that an interface may allow.
+/// The highest payload size limit that an interface may configure, in bytes.
 pub const PAYLOAD_BYTES_MAX: u32 = 16 * 1024 * 1024;
-/// Unreleased sequences of an interface, by default.
+/// The default limit on an interface's unreleased messages.
 pub const WINDOW_DEFAULT: u32 = 100_000;
-/// Most unreleased sequences that an interface may allow.
+/// The highest limit on unreleased messages that an interface may configure.
 pub const WINDOW_MAX: u32 = 10_000_000;
-/// Released messages that the slowest destination has not acknowledged, by default.
+/// The default limit on the released messages that the slowest destination has not acknowledged.
 pub const BACKLOG_DEFAULT: u64 = 10_000_000;
-/// Finished messages remembered for deduplication, by default.
+/// The default number of finished messages that an interface remembers for deduplication.
 pub const DEDUP_MESSAGES_DEFAULT: u32 = 1_000;
-/// Most finished messages that an interface may remember for deduplication.
+/// The highest `dedup_messages` that an interface may configure.
 pub const DEDUP_MESSAGES_MAX: u32 = 1_000_000;
-/// Finished messages remembered for deduplication by all interfaces together: if more are configured, each interface
-/// gets at most an equal share. At some 40 bytes each they fit into the memory of a node with default limits.
+/// The cluster-wide cap on finished messages that are remembered for deduplication. If the interfaces together
+/// configure more, each gets at most an equal share. At about 40 bytes per message, the total fits into the memory of a
+/// node with default limits.
 pub const DEDUP_MESSAGES_TOTAL_MAX: u64 = 32_000_000;
-/// Consecutive finished messages remembered for one interface, including those that the system made itself.
+/// The maximum length of one interface's deduplication queue, including copies, which do not count toward
+/// `dedup_messages`.
 pub const REMEMBERED_MAX: usize = (1 << 20) - 1;
-/// Hours of cluster time for which finished messages are remembered, plus the rest of the last hour.
+/// The hours of cluster time for which a finished message is remembered for deduplication, counted from the end of the
+/// hour in which it finished.
 pub const DEDUP_HOURS: u64 = 24;
-/// Hours of cluster time for which the records of finished messages are kept, by default, plus the rest of the last hour.
+/// The default retention of a finished message's record in hours of cluster time, counted from the end of the hour in
+/// which the message finished.
 pub const RECORD_HOURS_DEFAULT: u32 = 7 * 24;
-/// Most hours for which an interface may keep the records and payloads of finished messages.
+/// The maximum retention of the records and payloads of finished messages, in hours.
 pub const KEEP_HOURS_MAX: u32 = 90 * 24;
-/// Producers' sessions that an interface keeps apart; the one inactive for longest is dropped first.
+/// The maximum number of producer sessions that an interface tracks. At the limit, the least recently active session is
+/// evicted.
 pub const SESSIONS_MAX: usize = 16;
-/// Finished messages, in all interfaces together, that are remembered beyond the last `dedup_messages` because their
-/// producers' sessions may not have received the answers.
+/// The cluster-wide cap on finished messages that are remembered beyond `dedup_messages` because their producers may
+/// not have received the ingest responses.
 pub const UNRECEIVED_TOTAL_MAX: u64 = 2_000_000;
-/// Most finished messages that are forgotten when one more finishes.
+/// The maximum number of old messages that are evicted from the deduplication queue each time a message finishes.
 pub const FORGOTTEN_A_MESSAGE: usize = 64;
-/// Most finished messages that one command forgets.
+/// The maximum number of finished messages that one command expires or evicts, which bounds the work of a log entry.
 pub const FORGOTTEN_AT_ONCE: usize = 10_000;
-/// Most stored ids that one proposal removes.
+/// The maximum number of stored message ids that one proposal deletes.
 pub const IDS_FORGOTTEN_AT_ONCE: usize = 2_000;
-/// Discarded messages, in all interfaces together, whose ids stay known; beyond it an interface keeps an equal share.
+/// The cluster-wide cap on discarded messages whose ids are retained for deduplication. At the cap, each interface
+/// retains an equal share.
 pub const DISCARDED_TOTAL_MAX: u64 = 1_000_000;
-/// Steps of long work that the commands of one log entry share. A step releases, passes over, reports, screens or finishes
-/// one message. What is left is done by [`Continue`](crate::Continue) commands in later entries.
+/// The work budget that the commands of one log entry share, in steps. A step releases, passes over, reports, screens
+/// or finishes one message. [`Continue`](crate::Continue) commands in later entries do any remaining work.
 pub const STEPS_PER_ENTRY: u64 = 65_536;
-/// Steps that each command may take beyond those, so that one large backlog does not delay the other interfaces.
+/// The steps that each command may take in addition to the log entry's shared budget, so that one large backlog does
+/// not delay other interfaces.
 pub const STEPS_PER_COMMAND: u64 = 64;
-/// Sequences for other destinations that a checkpoint passes over after an answer, whatever steps are left. A leader has
-/// no more of them between the checkpoint and what it has sent, so the next answer is always about the head.
+/// The number of messages routed only to other destinations that a checkpoint skips after an answer, regardless of the
+/// step budget. The leader never sends past more such messages than this, so the next answer always refers to the head.
 pub const PASSED_AT_ONCE: u64 = 10_000;
-/// Sequences ahead of a destination that are screened for its held keys.
+/// The number of sequences beyond a destination's checkpoint that apply checks against that destination's key holds.
 pub const SCREENED_AHEAD: u64 = 1_024;
-/// Earlier numbers that a destination remembers, to read the records of what it received under them.
+/// The maximum number of former destination numbers that a destination remembers, which are needed to interpret older
+/// records.
 pub const RENUMBERINGS_MAX: usize = 64;
-/// Restores in the history of one cluster.
+/// The maximum number of restores in the history of one cluster.
 pub const RESTORES_MAX: usize = 1_000;
-/// Interfaces in one [`ReleaseInterfaces`](crate::ReleaseInterfaces).
+/// The maximum number of interfaces in one [`ReleaseInterfaces`](crate::ReleaseInterfaces) command.
 pub const RELEASED_AT_ONCE: usize = 1_000;
-/// Hours of cluster time after the release of a restored interface's ingest in which deduplication forgets nothing
-/// for its age.
+/// The hours of cluster time, from the end of a restore hold on ingest, during which senders may resend lost messages.
+/// Deduplication expires nothing by age in that period.
 pub const RESEND_HOURS: u64 = DEDUP_HOURS;
-/// Failed attempts of a stage or a delivery, by default.
+/// The default `max_attempts` of a stage or a destination.
 pub const ATTEMPTS_DEFAULT: u32 = 3;
-/// Most failed attempts that a configuration may allow.
+/// The highest `max_attempts` that a stage or a destination may configure.
 pub const ATTEMPTS_MAX: u32 = 1_000;
-/// Losses of a stage, by default.
+/// The default `max_losses` of a stage.
 pub const LOSSES_DEFAULT: u32 = 3;
-/// Most losses that a configuration may allow.
+/// The highest `max_losses` that a stage or a destination may configure.
 pub const LOSSES_MAX: u32 = 1_000;
-/// Length of a lease, by default, in milliseconds.
+/// The default length of a worker's lease, in milliseconds.
 pub const LEASE_MS_DEFAULT: u32 = 30_000;
 /// The shortest lease, in milliseconds.
 pub const LEASE_MS_MIN: u32 = 100;
@@ -214,30 +239,34 @@ pub const LEASE_MS_MIN: u32 = 100;
 pub const LEASE_MS_MAX: u32 = 24 * 60 * 60 * 1_000;
 /// The longest time for which a stage may let one worker hold a message, in milliseconds.
 pub const WORK_MS_MAX: u32 = 7 * 24 * 60 * 60 * 1_000;
-/// The first back-off, by default, in milliseconds.
+/// The default initial backoff of a stage, in milliseconds.
 pub const BACKOFF_MS_DEFAULT: u32 = 1_000;
-/// The longest back-off, by default, in milliseconds.
+/// The default maximum backoff of a stage, in milliseconds.
 pub const BACKOFF_MS_MAX_DEFAULT: u32 = 60_000;
-/// The longest back-off that a stage may set, in milliseconds.
+/// The highest maximum backoff that a stage may configure, in milliseconds.
 pub const BACKOFF_MS_MAX: u32 = 24 * 60 * 60 * 1_000;
 /// The longest pause a consumer may ask for, in milliseconds.
 pub const POSTPONE_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
-/// Stands in the place of a pause for one that only an operator ends: the destination is held.
+/// A special pause length that means "hold the destination until an operator resumes it".
 pub const HOLD_MS: u64 = u64::MAX;
-/// Unacknowledged deliveries, by default.
+/// The default limit on a destination's unacknowledged deliveries.
 pub const IN_FLIGHT_DEFAULT: u32 = 1_000;
-/// Most unacknowledged deliveries that a destination may allow.
+/// The highest limit on unacknowledged deliveries that a destination may configure.
 pub const IN_FLIGHT_MAX: u32 = 100_000;
-/// Dead letters of one interface, by default.
+/// The default limit on the number of an interface's dead letters.
 pub const DEAD_LETTERS_DEFAULT: u32 = 100_000;
-/// Largest groups of an interface's dead letters that a summary takes. The rest are counted together.
+/// The number of an interface's largest dead letter groups that a summary lists. The remaining groups are counted
+/// together.
 pub const DEAD_LETTER_GROUPS_LISTED: usize = 32;
-/// Bytes of one interface's dead letters, by default.
+/// The default limit on the total payload size of an interface's dead letters, in bytes.
 pub const DEAD_LETTER_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
 
-/// Messages of one interface that a producer may have unanswered, by the interface's `dedup_messages`: half as many, at
-/// least one, so that whatever it replays is still known (guarantee 4). There are never more than one command may forget,
-/// because all of them are forgotten once the producer has received the answers.
+/// Returns how many messages a producer may have in flight without a response on an interface with this
+/// `dedup_messages`.
+///
+/// The limit is half of `dedup_messages` and at least 1, so that deduplication still recognizes everything that the
+/// producer replays (guarantee 4). The limit never exceeds `FORGOTTEN_AT_ONCE`, because one command evicts all these
+/// messages once the producer has received the responses.
 #[must_use]
 pub const fn unanswered_max(dedup_messages: u32) -> usize {
     match dedup_messages as usize / 2 {

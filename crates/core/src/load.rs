@@ -1,7 +1,7 @@
 //! Rebuilds the state from its stored rows. Indexes and totals are not stored, and are derived again here.
 //!
-//! Rows that are missing or do not fit together mean a damaged store, and fail the load. A broken invariant only marks
-//! its interface as a suspect: replicas load at different times, so the quarantine itself has to go through the log.
+//! Rows that are missing or do not fit together mean a damaged store, and fail the load. A broken invariant is only
+//! noted on its interface. Replicas load at different times, so the quarantine itself has to go through the log.
 
 use crate::access::{RoleGrant, Token};
 use crate::hours::Hours;
@@ -20,14 +20,16 @@ use std::sync::Arc;
 #[error("the stored state is damaged: {0}")]
 pub struct LoadError(String);
 
-/// A state under construction, with the first remembered record of each interface.
+/// Builds a state from stored rows. `known_from` holds, for each interface, the first record to load into the
+/// deduplication queue.
 #[derive(Default)]
 struct Loader {
     state: State,
     known_from: BTreeMap<InterfaceId, Sequence>,
-    /// The last finished sequence of each interface that has work left.
+    /// The last finished sequence of each interface that was saved with work left for a `Continue` command. The slots
+    /// of such an interface can begin before its slowest checkpoint.
     finished: BTreeMap<InterfaceId, Sequence>,
-    /// True if whole dead letters stay in memory.
+    /// True if the full rows of dead letters stay in memory; false if only their summaries do.
     keeps_dead_letters: bool,
 }
 
@@ -35,15 +37,16 @@ impl State {
     /// Rebuilds the state from its stored rows, which come in key order.
     ///
     /// # Errors
-    /// If [`State::take_mutations`] can't have written the rows: the store is damaged.
+    /// If the rows cannot have come from [`State::take_mutations`], which means that the store is damaged.
     pub fn load(rows: impl Iterator<Item = (Key, Row)>) -> Result<Self, LoadError> {
         Self::load_rows(rows, true)
     }
 
-    /// The same, but with the dead letters [evicted](State::evict_dead_letters) from the start.
+    /// Like [`State::load`], but keeps only the summaries of dead letters in memory, as if they had been
+    /// [evicted](State::evict_dead_letters).
     ///
     /// # Errors
-    /// As [`State::load`].
+    /// If the store is damaged, as for [`State::load`].
     pub fn load_evicted(rows: impl Iterator<Item = (Key, Row)>) -> Result<Self, LoadError> {
         Self::load_rows(rows, false)
     }
@@ -64,16 +67,17 @@ impl State {
             interface.index_ids();
             loader.state.totals.held.add(interface);
             if interface.config.keep_payload_hours == 0 && !interface.has_work_left {
-                // A version that kept no payloads did not say so.
+                // Older versions deleted each payload when its message finished, without advancing this counter.
                 interface.bodies_forgotten_through = interface.finished_through();
             }
             if interface.quarantine.is_some() {
-                // A quarantined interface is loaded as it stands.
+                // Skip the checks below, because a quarantined interface is already known to be inconsistent.
                 continue;
             }
             let first = interface.forgotten_through.next();
             if interface.hours.from().is_none() && first <= interface.finished_through() {
-                // Written by a version that did not record the hours: treated as if all messages had finished now.
+                // The rows are from a version that did not record finishing hours, so treat all messages as having
+                // finished now.
                 interface.hours.finished(first, now);
             }
             check(interface, loader.known_from.get(&interface.id).copied())?;
@@ -241,7 +245,7 @@ impl Loader {
                 interface.slots.push_back(*slot);
             }
             (Key::Record(id, sequence), Row::Record(row)) => self.record(id, sequence, &row)?,
-            // Payloads, headers, events and what people look for stay in the store.
+            // These rows are not kept in memory. They are read from the store on demand.
             (Key::Payload(..), Row::Payload(_))
             | (Key::OrderPart(..), Row::OrderPart(_))
             | (Key::Headers(..), Row::Headers(_))
@@ -309,7 +313,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Records come in sequence order; those before `known_from` are only shown to people.
+    /// Loads a finished message's record into the deduplication queue. Records arrive in sequence order. Those before
+    /// `known_from` serve only queries, and are ignored here.
     fn record(
         &mut self,
         id: InterfaceId,
@@ -321,7 +326,7 @@ impl Loader {
             .get(&id)
             .is_some_and(|from| sequence >= *from);
         let interface = self.get(id)?;
-        // Where a record is missing the others are left out, and `check` finds it.
+        // If a record is missing, all later records are skipped, and `check_loaded_interface` reports the gap.
         if known && interface.remembered.takes(sequence) {
             let from = (row.session, row.derived);
             let finished = interface.finished_as(sequence, row.message_id, row.digest, from);

@@ -1,7 +1,7 @@
 //! The keys and rows of the store, and the changes that apply makes to them.
 //!
-//! Changes are returned as typed values, the same on every replica, and the `storage` crate encodes and writes them. So
-//! apply does no I/O, and tests can use a map as the store.
+//! Changes are returned as typed values, the same on every replica, and the `storage` crate encodes and writes them.
+//! Apply therefore does no I/O, and tests can use a map as the store.
 
 use crate::access::{RoleGrant, Token};
 use crate::audit::{AuditChain, AuditHead, AuditRow};
@@ -32,7 +32,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-/// Identifies a row.
+/// The key of a row in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "each variant is documented at its row")]
 pub enum Key {
@@ -43,9 +43,9 @@ pub enum Key {
     AuditChain,
     AuditHead,
     OutcomesIndexedAfter,
-    /// By identity.
+    /// A token, keyed by identity.
     Token(String),
-    /// By identity.
+    /// The role grants of an identity, keyed by that identity.
     Grants(String),
     DeniedSerial(String),
     Breaker(DependencyId),
@@ -61,12 +61,12 @@ pub enum Key {
     Stage(InterfaceId, StageNumber),
     Destination(InterfaceId, DestinationNumber),
     Producer(InterfaceId, String),
-    /// A key that is held for one destination.
+    /// A key hold that applies to one destination.
     DestinationHold(InterfaceId, DestinationNumber, MessageKey),
     #[allow(clippy::enum_variant_names, reason = "the row is called so")]
     HeldKey(InterfaceId, MessageKey),
     Order(InterfaceId, MessageId),
-    /// Ordered by the items' numbers.
+    /// An item of a multipart order, keyed by the order's id and the item's number.
     OrderItem(InterfaceId, MessageId, u32),
     DeadLetter(InterfaceId, DeadLetterKey),
     ListedRejection(InterfaceId, DeadLetterKey),
@@ -74,36 +74,39 @@ pub enum Key {
     UnreceivedAnswer(InterfaceId, Sequence),
     RejectedMessage(InterfaceId, Sequence),
     Variant(InterfaceId, Sequence),
-    /// By origin.
+    /// The incarnations in which a message was edited after restores, keyed by the message's origin.
     LaterEdits(InterfaceId, Sequence),
-    /// Number of edits of an origin.
+    /// The number of edits of a message, keyed by the message's origin.
     Edits(InterfaceId, Sequence),
-    /// By origin.
+    /// The marker that retains an origin's payloads for a delivered copy, keyed by that origin.
     KeptBody(InterfaceId, Sequence),
     Payload(InterfaceId, BodyId),
     /// Payload of an order's item.
     OrderPart(InterfaceId, MessageId, u32),
-    /// Row 0 has the ingested headers, row n those set by stage n - 1. Later rows take precedence.
+    /// One header row of a body. Row 0 has the ingested headers, and row n has the headers that the n-th stage set.
+    /// Later rows take precedence.
     Headers(InterfaceId, BodyId, u8),
     Record(InterfaceId, Sequence),
-    /// Ordered by log index, then as the entry's commands wrote them.
+    /// An event in a message's history, keyed by the sequence, the log index, and a counter within that log entry.
     Event(InterfaceId, Sequence, u64, u32),
     Fingerprint(InterfaceId, Sequence),
-    /// By the number that the destination has in the message's record.
+    /// A receiver's reply to a message, keyed by the number that the destination has in the message's record.
     Reply(InterfaceId, Sequence, DestinationNumber),
-    /// Ordered by the first hour of cluster time of those that go together, then by term.
+    /// An entry of the search index, keyed by the first hour (in cluster time) of its time partition, the index key,
+    /// and the matching sequence.
     Term(InterfaceId, u32, IndexKey, Sequence),
-    /// Ordered like events.
+    /// The kept headers that one ingest, stage or edit has set, keyed by the sequence, the log index, and a counter
+    /// within that log entry.
     KeptHeaders(InterfaceId, Sequence, u64, u32),
     StoredId(InterfaceId, StoredId),
-    /// Ordered by log index, then by the number of the row's first event in that entry.
+    /// A row of watch events, keyed by the log index and the number of the row's first event within that log entry.
     Watch(u64, u32),
-    /// Ordered by the rows' numbers.
+    /// An audit row, keyed by its number.
     Audit(u64),
 }
 
 impl Key {
-    /// The interface that the row belongs to.
+    /// Returns the interface that the row belongs to; `None` for a cluster-wide row.
     #[must_use]
     pub const fn interface(&self) -> Option<InterfaceId> {
         match self {
@@ -162,72 +165,75 @@ impl Key {
 /// Contents of a row.
 #[derive(Clone, Debug)]
 pub enum Row {
-    /// Time and run of the whole state.
+    /// The state's current times and the position of the last applied proposal.
     Clock(ClockRow),
-    /// The cluster's feature level; absent until it is raised.
+    /// The cluster's feature level. The row is absent until the level is first raised.
     Level(FeatureLevel),
-    /// Time of the raise to feature level 4. Messages that finished later have the terms of their outcomes.
+    /// The time at which the cluster reached feature level 4. Only messages that finished later have their outcomes in
+    /// the search index.
     OutcomesIndexedAfter(ClusterTime),
     /// An interface's name and configuration.
     Config(Box<ConfigRow>),
-    /// The restores from which the cluster descends, oldest first. Since feature level 3, like the next two.
+    /// The restores from which the cluster descends, oldest first. Since feature level 3.
     Restores(Vec<RestorePoint>),
-    /// The branch points and holds of a restored interface.
+    /// The branch points and restore holds of an interface. Since feature level 3.
     Restored(Box<Restored>),
-    /// The first edit of an origin in each later incarnation than its own, oldest first.
+    /// For an origin that was edited after a restore: the first edit number of each later incarnation, oldest first.
+    /// Since feature level 3.
     LaterEdits(Vec<(u16, Incarnation)>),
     /// The repairs of an interface. Since feature level 6.
     Repairs(Box<Repairs>),
     /// Quarantine of an interface.
     Quarantine(Quarantine),
-    /// The counts of an interface's final rejections. Since feature level 9, like the next one.
+    /// The counts of an interface's final rejections. Since feature level 9.
     FinalRejections(Box<FinalRejections>),
-    /// A final rejection that is listed for an operator.
+    /// A final rejection that is listed for an operator. Since feature level 9.
     ListedRejection(ListedRejection),
     /// An interface's counters.
     Counters(Box<CountersRow>),
-    /// What happened in each hour first: the finishing of an interface's messages, the writing of its terms, or the log
-    /// entries that were of interest to a watch.
+    /// An index of hours for expiring data. Depending on the key, it covers an interface's finished messages, the
+    /// partitions of an interface's search index, or the log entries that have watch events.
     Hours(Vec<FinishedHour>),
-    /// Where the chain of audit rows stands.
+    /// The state of the audit trail's hash chain.
     AuditChain(Box<AuditChain>),
-    /// The last audit row and the retention. Since feature level 3, like the next three.
+    /// The number and hash of the last audit row, and the audit retention. Since feature level 3.
     AuditHead(AuditHead),
-    /// A bearer token.
+    /// A bearer token. Since feature level 3.
     Token(Token),
-    /// The grants of an identity: sorted, and at least one.
+    /// The role grants of an identity, sorted and never empty. Since feature level 3.
     Grants(Vec<RoleGrant>),
-    /// Certificates with a serial number are denied.
+    /// Marks the certificate serial number in the key as denied. Since feature level 3.
     DeniedSerial,
-    /// The recent outcomes at a dependency. Since feature level 8.
+    /// A dependency's circuit breaker, with the recent outcomes at that dependency. Since feature level 8.
     Breaker(Box<Breaker>),
     /// The consumer that owns a prefix. Since feature level 8.
     PrefixOwner(Holder),
-    /// What outages left behind in a stage.
+    /// The outage and circuit breaker state of one stage.
     Stage(Box<StageState>),
     /// A destination's grant and checkpoint.
     Destination(Box<Destination>),
-    /// A numbered producer's last number.
+    /// The last number of a producer that gives its messages their own numbers.
     Producer(Producer),
-    /// A key whose messages are parked.
+    /// A key hold.
     HeldKey(HeldKey),
-    /// An order that has no sequence yet.
+    /// The metadata of an unfinished multipart order.
     Order(OrderRow),
-    /// The producer's key for an item of an order, and the item.
+    /// An item of a multipart order, preceded by the key that the producer gave the item.
     OrderItem(String, OrderItem),
     /// A failed message kept for an operator.
     DeadLetter(Box<DeadLetter>),
-    /// A message that some destination is not done with.
+    /// A message that at least one destination has not finished.
     Slot(Box<Slot>),
-    /// A finished message whose producer may not have received the answer.
+    /// A finished message that is remembered because its producer may not have received the ingest response.
     UnreceivedAnswer(UnreceivedAnswer),
-    /// A message that an open late rejection keeps, with the origin of its body unless that was gone. Since feature level 7.
+    /// Marks a message as kept for an open late rejection. The value is the origin whose payload is kept too, or `None`
+    /// if the payload was already deleted. Since feature level 7.
     RejectedMessage(Option<Sequence>),
-    /// One of the messages that came under one id with different payloads.
+    /// The deduplication entry of a message that was corrected, discarded or copied, or that is a correction.
     Variant(Box<Variant>),
-    /// Number of edits of a message and of everything made from it.
+    /// The number of edits of a message, including the edits of its copies.
     Edits(u16),
-    /// A body that is kept because a message made from it was delivered.
+    /// Marks an origin's payloads and headers as retained because a copy was delivered.
     KeptBody(KeptBody),
     /// A message's payload.
     Payload(PayloadRow),
@@ -235,21 +241,22 @@ pub enum Row {
     OrderPart(Bytes),
     /// Headers of a message, as ingested or as set by one stage (see [`merge_headers`]).
     Headers(Vec<Header>),
-    /// A message that every destination is done with.
+    /// The record of a message that every destination has finished.
     Record(Box<Record>),
-    /// An unusual event in a message's life.
+    /// An event in a message's history, such as a retry or a redrive. A message that passes without incident has none.
     Event(EventRow),
-    /// What an order that came in parts was finished with.
+    /// A summary of a finished multipart order's contents, against which the leader checks repeated calls.
     Fingerprint(Bytes),
-    /// A destination's last reply to a message that was not a plain acceptance. Since feature level 5.
+    /// A receiver's last reply to a message, stored unless the reply was a plain acceptance. Since feature level 5.
     Reply(ReplyRow),
-    /// A message can be found by a term.
+    /// An entry of the search index. The row's key holds all the information.
     Term,
     /// Headers that are kept with a message's record. Since feature level 4.
     KeptHeaders(KeptHeadersRow),
-    /// The sequence of the message that came with an id and a digest. Since feature level 7.
+    /// The sequence of the message that was accepted with the id and digest in the key, for deduplication. Since
+    /// feature level 7.
     StoredId(Sequence),
-    /// What became of messages by one log entry.
+    /// The message outcomes that one log entry decided, for watches.
     Watch(WatchRow),
     /// An operator's action.
     Audit(Box<AuditRow>),
@@ -280,7 +287,7 @@ pub enum Mutation {
         /// The last origin.
         through: Sequence,
     },
-    /// Removes the rows from the first key up to the second, which stays.
+    /// Removes the rows from the first key (inclusive) to the second key (exclusive).
     DeleteRange(Key, Key),
     /// Removes every row of an interface.
     Drop(InterfaceId),
@@ -291,41 +298,41 @@ const _: () = assert!(
     "every message takes several mutations: box a large row"
 );
 
-/// Time and run.
+/// The state's current times and the position of the last applied proposal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockRow {
     /// The latest cluster time.
     pub cluster_time: ClusterTime,
     /// The latest wall clock time.
     pub wall_time: WallTime,
-    /// The last applied proposal.
+    /// The position of the last proposal that was applied in order, by which apply detects a lost proposal.
     pub position: RunPosition,
 }
 
 /// An interface's name and configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ConfigRow {
-    /// Its name.
+    /// The interface's name.
     pub name: String,
-    /// Its incarnation.
+    /// The interface's incarnation.
     pub incarnation: Incarnation,
     /// The configuration's version, from 1.
     pub config_version: u64,
     /// The configuration.
     pub config: InterfaceConfig,
-    /// The sequence of its first message. Since feature level 4, like the next one.
+    /// The sequence of the interface's first message. Since feature level 4.
     #[serde(skip, default = "Sequence::first")]
     pub first_sequence: Sequence,
-    /// True while it is switched back.
+    /// True while the interface is switched back. Since feature level 4.
     #[serde(skip)]
     pub forwarding: bool,
-    /// True until its first sequence is set. Since feature level 5.
+    /// True while the interface's first sequence has yet to be set. Since feature level 5.
     #[serde(skip)]
     pub first_sequence_pending: bool,
-    /// What is known of earlier configurations. Since feature level 6, like the next one.
+    /// Facts about earlier configurations that queries need to interpret old records. Since feature level 6.
     #[serde(skip)]
     pub history: ConfigHistory,
-    /// The lists of stages.
+    /// The current and former stage lists, after a live change of stages. Since feature level 6.
     #[serde(skip)]
     pub stage_lists: StageLists,
 }
@@ -337,40 +344,45 @@ pub struct CountersRow {
     pub last_sequence: Sequence,
     /// The release watermark.
     pub watermark: Sequence,
-    /// Sequences released as FAILED so far.
+    /// The number of sequences released as FAILED so far.
     pub failed: u64,
-    /// Sequences released as FILTERED so far.
+    /// The number of sequences released as FILTERED so far.
     pub filtered: u64,
-    /// The first of the last finished messages, which are remembered for deduplication in any case.
+    /// The oldest sequence in the deduplication queue. Loading rebuilds the queue from the records at and after this
+    /// sequence.
     pub known_from: Sequence,
-    /// The last sequence whose record is gone.
+    /// The sequence up to which the records of finished messages have expired.
     pub forgotten_through: Sequence,
-    /// Number of ids derived so far for messages made from others.
+    /// The number of message ids derived so far for copies and corrections.
     pub redrives: u64,
     /// The producers' sessions, the most recently active last.
     pub sessions: Vec<SessionRow>,
-    /// Sequences released as FAILED one after the other.
+    /// The number of consecutive sequences released as FAILED.
     pub failures_in_a_row: u32,
-    /// The interface's clock.
+    /// The interface's clock, which stops while the interface is paused or a restore holds its delivery.
     pub clock: Stopwatch,
-    /// Number of holds of keys so far.
+    /// The number of key holds begun so far, from which each new hold gets its generation.
     pub key_holds: u64,
-    /// The last finished message whose payload is gone.
+    /// The sequence up to which the payloads of finished messages have expired.
     pub bodies_forgotten_through: Sequence,
-    /// The last finished sequence while the interface [has work left](crate::InterfaceExtras::has_work_left), when the checkpoints
-    /// may be ahead of it. Since feature level 3.
+    /// The last finished sequence, stored only while the interface [has work
+    /// left](crate::InterfaceExtras::has_work_left). The checkpoints may then be ahead of this sequence, so loading
+    /// cannot derive it from them. Since feature level 3.
     #[serde(skip)]
     pub work_left_after: Option<Sequence>,
-    /// When it last accepted and delivered a message. Since feature level 3.
+    /// When the interface last accepted and last delivered a message. Since feature level 3.
     #[serde(skip)]
     pub activity: Activity,
-    /// What the current block of the search index lacks. Since feature level 4.
+    /// The destinations that have had no message so far in the search index's current block of sequences. Since feature
+    /// level 4.
     #[serde(skip)]
     pub block: BlockAbsence,
-    /// How far the times of its messages are out of order. Since feature level 5, like the next one.
+    /// How far the timestamps of the interface's messages are out of order because a clock was set back. Since feature
+    /// level 5.
     #[serde(skip)]
     pub time_order: TimeOrder,
-    /// The last sequence that was accepted while it kept originals.
+    /// The last sequence that was accepted with a separately stored original payload (`keep_original`). Since feature
+    /// level 5.
     #[serde(skip)]
     pub originals_through: Sequence,
 }
@@ -380,68 +392,70 @@ pub struct CountersRow {
 pub struct SessionRow {
     /// The session's id.
     pub session: ProducerSession,
-    /// The first of its messages since this interface has kept it apart.
+    /// The sequence of the session's first message since the interface began to track the session.
     pub since: Sequence,
-    /// Sequence through which it has received the answers to its messages.
+    /// The sequence up to which the session has received its ingest responses.
     pub received: Sequence,
 }
 
-/// A message's payload. A stage that replaces it overwrites the row, so the row says who wrote it.
+/// A message's stored payload. A stage that replaces the payload overwrites this row, so the row records its writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PayloadRow {
-    /// Writer of the payload: 0 for the ingest, n for stage n - 1.
+    /// The writer of the payload: 0 for the ingest or an edit, and n for the n-th stage.
     pub row: u8,
     /// The payload itself.
     pub payload: Bytes,
 }
 
-/// Remains of a message that every destination is done with.
+/// The stored record of a message that every destination has finished.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Record {
-    /// Its id.
+    /// The message's id.
     pub message_id: MessageId,
-    /// Hash of the ingested bytes, to tell repeats from conflicts.
+    /// The hash of the payload and headers as they were ingested, which distinguishes duplicates from conflicts.
     pub digest: Digest,
-    /// Outcome of its stages.
+    /// The outcome of the message's stages.
     pub status: Status,
-    /// The destinations that it was meant for.
+    /// The destinations to which the message was routed.
     pub destinations: DestinationSet,
-    /// The destinations that rejected it.
+    /// The destinations that rejected the message.
     pub rejected: DestinationSet,
-    /// Version of the configuration that its stage numbers refer to.
+    /// The version of the interface's configuration to which the message's stage numbers refer.
     pub config_version: u64,
-    /// Time of its ingest.
+    /// The time at which the message was ingested.
     pub accepted_at: WallTime,
     /// Time at which each stage was completed, in milliseconds after `accepted_at`.
     pub stage_times: SmallVec<[u32; 4]>,
-    /// Time at which the last destination was done with it.
+    /// The wall-clock time at which the last destination finished the message.
     pub finished_at: WallTime,
-    /// The same in cluster time, which decides when it is forgotten.
+    /// The cluster time at which the last destination finished the message. Retention counts from this time.
     pub finished: ClusterTime,
-    /// The dead letter it redrove.
+    /// The dead letter that the message redrove, if any.
     pub redrive_of: Option<DeadLetterKey>,
-    /// Length of its payload in bytes.
+    /// The length of the payload in bytes.
     pub payload_bytes: u32,
-    /// The session of the producer that sent it, if it named one.
+    /// The session of the producer that sent the message, if the producer gave one.
     pub session: Option<ProducerSession>,
-    /// True if the system made it.
+    /// True if the message is a copy that Ordo created, such as a redrive or a resend.
     pub derived: bool,
-    /// Sequence of the message that it corrected.
+    /// The sequence of the message that this message corrected, if any.
     pub corrects: Option<Sequence>,
-    /// Its payload and headers, unless they were its own and not edited.
+    /// Identifies the message's payload and headers in the store. `None` means the unedited body that was ingested
+    /// under the message's own sequence.
     pub body: Option<BodyId>,
-    /// What only some messages have.
+    /// Fields that only some messages have, such as the key.
     pub details: Option<Box<Details>>,
-    /// Bit set of its header rows.
+    /// A bit set of the stored header rows: bit 0 for the ingested headers, and bit n for the headers that the n-th
+    /// stage set.
     pub header_rows: u64,
-    /// What it says of destinations for which `details` has no settlement. Since feature level 5.
+    /// How the delivery ended at destinations for which `details` has no explicit settlement. Since feature level 5.
     #[serde(skip)]
     pub unlisted: Unlisted,
 }
 
 impl Record {
-    /// How a destination, by the number that it had then, was done with this message. `None` if it was not offered the
-    /// message, or below feature level 5.
+    /// Returns how this message's delivery to a destination ended. `destination` is the number that the destination had
+    /// at that time. `None` if the message was not offered to the destination, or was delivered below feature level 5.
     #[must_use]
     pub fn settlement(&self, destination: DestinationNumber) -> Option<Settlement> {
         let listed = self
@@ -456,7 +470,8 @@ impl Record {
         listed.or_else(|| is_plain.then(plain))
     }
 
-    /// True if a destination was done with it below feature level 5, so that nothing says what its receiver replied.
+    /// Returns true if the message was offered to a destination, but the receiver's reply is unknown because the
+    /// delivery ended below feature level 5.
     #[must_use]
     pub fn lacks_settlement(&self, destination: DestinationNumber) -> bool {
         let was_offered = self.status == Status::Ready
@@ -474,7 +489,8 @@ impl Record {
         details.is_some_and(|details| details.given_up == Some(GivenUp::Rejected))
     }
 
-    /// The time by which it is listed. A copy from below feature level 5 has none.
+    /// Returns the time by which queries list the message: the ingest time, or the creation time for a copy. `None` for
+    /// a copy from below feature level 5.
     #[must_use]
     pub fn listed_at(&self) -> Option<WallTime> {
         if self.derived {
@@ -484,14 +500,15 @@ impl Record {
         }
     }
 
-    /// Where the payload and headers of this message, which had `sequence`, are or were.
+    /// Returns the id of the message's payload and headers, which may have been deleted by now. `sequence` must be this
+    /// message's sequence.
     #[must_use]
     pub fn body_of(&self, sequence: Sequence) -> BodyId {
         self.body.unwrap_or(BodyId::of(sequence))
     }
 
-    /// Why a destination, by the number that it had then, did not get this message. `None` if it did, or if the message
-    /// was not meant for it.
+    /// Returns why a destination did not get this message. `destination` is the number that the destination had at that
+    /// time. `None` if the message was delivered there or was not routed there.
     #[must_use]
     pub fn undelivered(&self, destination: DestinationNumber) -> Option<Undelivered> {
         let details = self.details.as_deref();
@@ -502,7 +519,8 @@ impl Record {
         }
     }
 
-    /// The same for all destinations; an outcome may come several times.
+    /// Iterates over the reasons why destinations did not get this message. A reason can appear several times, once for
+    /// each destination.
     pub fn undelivered_anywhere(&self) -> impl Iterator<Item = Undelivered> {
         let is_plain = self.status == Status::Ready
             && self.rejected == DestinationSet::NONE
@@ -515,18 +533,18 @@ impl Record {
 /// A receiver's reply.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ReplyRow {
-    /// Its meaning.
+    /// The meaning of the reply.
     pub kind: ReplyKind,
-    /// Its code.
+    /// The reply's code, such as `AE` in HL7.
     pub code: String,
-    /// Its whole length in bytes.
+    /// The full length of the reply in bytes, before truncation.
     pub body_bytes: u32,
-    /// The reply, cut at [`REPLY_BYTES_MAX`](crate::limits::REPLY_BYTES_MAX).
+    /// The reply, truncated to [`REPLY_BYTES_MAX`](crate::limits::REPLY_BYTES_MAX).
     pub body: Vec<u8>,
 }
 
 impl std::fmt::Debug for ReplyRow {
-    // The body is contents.
+    // Prints only the body's length, because a reply may contain patient data.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let kind = self.kind;
         let code = &self.code;
@@ -538,16 +556,19 @@ impl std::fmt::Debug for ReplyRow {
 /// The kept headers that an ingest, an edit or a stage has set.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KeptHeadersRow {
-    /// The edit of the origin that they belong to; 0 for the message as it was ingested.
+    /// The edit number of the body to which these headers belong; 0 for the message as it was ingested.
     pub edits: u16,
-    /// The header row that they are from.
+    /// The header row that these headers come from: 0 for the ingest or an edit, and n for the n-th stage.
     pub row: u8,
-    /// Their values are cut at [`KEPT_VALUE_BYTES_MAX`](crate::limits::KEPT_VALUE_BYTES_MAX).
+    /// The headers, with each value truncated to [`KEPT_VALUE_BYTES_MAX`](crate::limits::KEPT_VALUE_BYTES_MAX).
     pub headers: Vec<Header>,
 }
 
-/// Merges the header rows of a body with this number of `edits`, given in order and each with its number: a later value
-/// replaces an earlier one of the same name. An empty value removes the header, unless the producer has set it.
+/// Merges a body's header rows into one list of headers. `rows` yields (row number, headers) in ascending order, and
+/// `edits` is the body's edit number.
+///
+/// A later value replaces an earlier value of the same name. An empty value removes the header, unless the empty value
+/// came from the producer.
 #[must_use]
 pub fn merge_headers(edits: u16, rows: impl IntoIterator<Item = (u8, Vec<Header>)>) -> Vec<Header> {
     let mut merged: Vec<Header> = Vec::new();
@@ -598,32 +619,34 @@ pub enum EventKind {
     RejectedLate,
     Dismissed,
     Reprocessed,
-    /// Follows a `Rejected` or `DeliveryRejected` that left no dead letter. Since feature level 9.
+    /// Follows a `Rejected` or `DeliveryRejected` event if the rejection was final and so left no dead letter. Since
+    /// feature level 9.
     RejectionFinal,
 }
 
-/// An unusual event in a message's life.
+/// An event in a message's history, such as a retry or a redrive. A message that passes without incident has none.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EventRow {
     /// Kind of the event.
     pub kind: EventKind,
     /// Time of the event.
     pub at: WallTime,
-    /// Name of the stage or destination at the time.
+    /// The name of the stage or destination at the time of the event.
     pub place: String,
     /// Reason given by the worker, the consumer or the leader.
     pub reason: String,
-    /// The copy that it made, or the withdrawn one that it is about, or else 0.
-    /// Since feature level 6, like the next one; both are the row's extension.
+    /// The sequence of the copy that the event created, or of the withdrawn version that the event refers to;
+    /// otherwise 0. Since feature level 6, and stored in the row's extension.
     #[serde(skip)]
     pub copy: Sequence,
-    /// Length of the receiver's code, with which the reason of a note begins; 0 for other events.
+    /// For a note (a receiver's late reply), the length in bytes of the reply code at the start of `reason`; 0 for
+    /// other events. Since feature level 6, and stored in the row's extension.
     #[serde(skip)]
     pub code_bytes: u16,
 }
 
 impl EventRow {
-    /// An event without a copy or a code.
+    /// Creates an event that refers to no copy and has no reply code.
     #[must_use]
     pub const fn new(kind: EventKind, at: WallTime, place: String, reason: String) -> Self {
         Self {
@@ -636,7 +659,8 @@ impl EventRow {
         }
     }
 
-    /// True if it says that a copy which a repair has withdrawn may have reached this destination.
+    /// Returns true if this event records that an earlier version of the message, which a repair withdrew, may have
+    /// reached `destination`.
     #[must_use]
     pub fn may_have_arrived_before(&self, destination: &str) -> bool {
         self.kind == EventKind::DeliveryUnavailable
@@ -644,7 +668,8 @@ impl EventRow {
             && self.place == destination
     }
 
-    /// The receiver's code in a note; empty below feature level 6.
+    /// Returns the reply code of a note (a receiver's late reply). The result is empty for other events and below
+    /// feature level 6.
     #[must_use]
     pub fn code(&self) -> &str {
         self.reason
@@ -652,7 +677,8 @@ impl EventRow {
             .unwrap_or_default()
     }
 
-    /// The copy that a redrive, resend, reprocessing or correction made, at any feature level.
+    /// Returns the sequence of the copy that a redrive, resend, reprocessing or correction event created. This works
+    /// for events of any feature level.
     #[must_use]
     pub fn copy(&self) -> Option<Sequence> {
         use EventKind::{Corrected, Redriven, Reprocessed, Resent};
@@ -665,7 +691,8 @@ impl EventRow {
     }
 }
 
-/// The sequence that an event refers to: its typed field, or else what the text of an older row or node says.
+/// Returns the sequence that an event refers to. This is `typed` if that is not 0. Older rows and nodes lack that
+/// field, so the number is otherwise parsed from `reason`.
 #[must_use]
 pub fn related_sequence(typed: Sequence, reason: &str) -> Option<Sequence> {
     if typed != Sequence::ZERO {

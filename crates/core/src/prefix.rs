@@ -1,16 +1,16 @@
-//! The name of what a prefix subscription owns.
+//! The key that identifies what a prefix subscription owns.
 
 use std::borrow::Borrow;
 
-/// One destination of all interfaces whose names begin with a prefix.
+/// Identifies one destination name across all interfaces whose names begin with a prefix.
 ///
-/// Its text is the destination, a space and the prefix, as in `lab in/`. No name has a space, so the keys that cover an
-/// interface are the beginnings of the key that has its whole name.
+/// The key's text is the destination, a space and the prefix, as in `lab in/`. Names contain no spaces, so the keys
+/// that cover an interface are string prefixes of the key that has the interface's full name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PrefixKey(pub String);
 
 impl PrefixKey {
-    /// Joins a valid name of a destination and a prefix, which may be empty.
+    /// Creates a key from a valid destination name and an interface name prefix, which may be empty.
     #[must_use]
     pub fn new(destination: &str, prefix: &str) -> Self {
         Self([destination, prefix].join(" "))
@@ -22,7 +22,8 @@ impl PrefixKey {
         self.0.split_once(' ').unwrap_or_default()
     }
 
-    /// The texts of all keys that cover this one, from its own to that with the empty prefix.
+    /// Iterates over the texts of all keys that cover this key, from the longest (the key itself) to the key with the
+    /// empty prefix.
     pub fn covering(&self) -> impl Iterator<Item = &str> {
         let shortest = self.parts().0.len() + 1;
         (shortest..=self.0.len())

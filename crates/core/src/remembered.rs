@@ -1,40 +1,40 @@
-//! An interface's most recently finished messages, for deduplication. `id_index.rs` finds them by their ids.
+//! The deduplication queue: an interface's most recently finished messages. `id_index.rs` finds them by id.
 //!
-//! There are millions of them, so each takes only 33 bytes. Messages finish in order, so they form a queue without
-//! gaps, and a sequence follows from the position instead of being stored.
+//! A cluster has millions of these entries, so each takes only 33 bytes. Messages finish in order, so the queue has no
+//! gaps, and an entry's sequence follows from its position instead of being stored.
 
 use crate::block_queue::BlockQueue;
 use crate::ids::{Digest, MessageId, Sequence};
 use crate::limits::{REMEMBERED_MAX, SESSIONS_MAX};
 use std::fmt;
 
-/// Entries in a block: they take a byte less than 1 KiB.
+/// The number of entries per block, chosen so that a block takes one byte less than 1 KiB.
 const BLOCK: usize = 31;
 
 const _: () = assert!(size_of::<Finished>() == 33, "there are millions of them");
 const _: () = assert!(SESSIONS_MAX < DERIVED as usize, "a session's tag is a byte");
 
-/// Tag of a message without a session.
+/// The tag of a message that has no producer session.
 pub(crate) const NOBODY: u8 = 0;
-/// Tag of a message that the system made: it does not count toward the interface's `dedup_messages`.
+/// The tag of a copy that Ordo created. Copies do not count toward the interface's `dedup_messages`.
 pub(crate) const DERIVED: u8 = u8::MAX;
 
-/// A finished message as remembered for deduplication.
+/// The entry of one finished message in the deduplication queue.
 #[derive(Clone, Copy)]
 pub(crate) struct Finished {
     pub(crate) message_id: MessageId,
     pub(crate) digest: Digest,
-    /// [`NOBODY`], [`DERIVED`], or the number of its session at the time.
+    /// [`NO_SESSION`], [`DERIVED`], or the number that the producer's session had when the message finished.
     pub(crate) tag: u8,
 }
 
-/// The last finished messages, in sequence order and without gaps.
+/// An interface's most recently finished messages, in sequence order and without gaps, for deduplication.
 #[derive(Clone, Default)]
 pub(crate) struct Remembered {
-    /// Sequence of the first one.
+    /// The sequence of the oldest entry.
     from: u64,
     ring: BlockQueue<Finished, BLOCK>,
-    /// Number of those that clients sent.
+    /// The number of entries for messages that producers sent, as opposed to copies.
     counted: usize,
 }
 
@@ -57,25 +57,25 @@ impl Remembered {
         self.ring.get(usize::try_from(at).ok()?)
     }
 
-    /// All of them with their sequences, in order.
+    /// Iterates over all entries with their sequences, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Sequence, &Finished)> {
         (self.from..).map(Sequence).zip(self.ring.iter())
     }
 
-    /// Returns true if a message is the next one after those that are remembered.
+    /// Returns true if `sequence` directly follows the newest entry, or the queue is empty.
     pub(crate) fn precedes(&self, sequence: Sequence) -> bool {
         self.ring.is_empty() || self.from + self.ring.len() as u64 == sequence.0
     }
 
-    /// Returns true if a message may be added: it is the next one, and there is capacity.
+    /// Returns true if `sequence` may be pushed: it directly follows the newest entry, and the queue has room.
     pub(crate) fn takes(&self, sequence: Sequence) -> bool {
         self.precedes(sequence) && self.ring.len() < REMEMBERED_MAX
     }
 
-    /// Adds the message that finished last.
+    /// Appends the entry of the message that has just finished.
     ///
     /// # Panics
-    /// If it is not one that [`Self::takes`] allows: ids would be found under another message's sequence.
+    /// If [`Self::can_push`] is false for `sequence`. After a gap, ids would resolve to the wrong sequences.
     pub(crate) fn push(&mut self, sequence: Sequence, finished: Finished) {
         assert!(self.takes(sequence), "{sequence} does not finish next");
         if self.ring.is_empty() {
@@ -103,8 +103,7 @@ impl Remembered {
 }
 
 impl fmt::Debug for Remembered {
-    // Equal replicas may have allocated different amounts of memory, and a session's number is only its index in a
-    // list.
+    // Omits the capacity and the session numbers, because replicas with equal states may differ in both.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entries = self.iter().map(|(sequence, finished)| {
             let derived = finished.tag == DERIVED;

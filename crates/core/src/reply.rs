@@ -1,7 +1,7 @@
 //! The replies of the state machine, one for each command.
 //!
 //! A committed entry cannot fail, so a refusal is a reply like any other. Refusals are typed, so that the `wire` crate
-//! can map each to a gRPC status.
+//! can map each refusal to a gRPC status.
 
 use crate::ids::{DeadLetterKey, Epoch, Incarnation, InterfaceId, MessageId, Sequence, Turn};
 use crate::level::FeatureLevel;
@@ -11,23 +11,23 @@ use crate::limits::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The answer to one command.
+/// The state machine's reply to one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Done; there is nothing to report.
+    /// The command succeeded and has no result.
     Done,
     /// Answers `Ingest`.
     Ingested {
         /// The message's sequence.
         sequence: Sequence,
-        /// True if the message was known already; this repeats its first answer.
+        /// True if the message was already known, in which case `sequence` is the sequence that it got originally.
         duplicate: bool,
     },
     /// Answers `Grant`.
     Granted {
         /// The new epoch.
         epoch: Epoch,
-        /// The checkpoint: deliveries begin after it.
+        /// The destination's checkpoint. Deliveries begin with the next sequence.
         checkpoint: Sequence,
     },
     /// Answers `Answer`.
@@ -44,17 +44,17 @@ pub enum Reply {
     Configured {
         /// The interface.
         interface: InterfaceId,
-        /// The version now in force.
+        /// The configuration version that is now in effect.
         config_version: u64,
     },
     /// Answers `RedriveDeadLetter`.
     Redriven {
-        /// True if it went back under its own sequence; otherwise it is a new message at the tail.
+        /// True if the message kept its sequence; false if a copy was appended at the tail.
         in_place: bool,
-        /// Its sequence from now on.
+        /// The sequence of the redriven message.
         sequence: Sequence,
     },
-    /// The command changed nothing.
+    /// The command was refused and changed nothing.
     Refused(Refusal),
     /// Answers `Resolve`.
     Resolved {
@@ -63,65 +63,67 @@ pub enum Reply {
         /// Number of sequences that the decision released.
         released: u64,
     },
-    /// Answers `ResolveKey` and `Resend`: messages entered again at the tail, one after the other.
+    /// Answers `ResolveKey`, `Resend` and `Reprocess`, which append messages at the tail under consecutive sequences.
     Reentered {
-        /// Sequence of the first one.
+        /// The sequence of the first appended message.
         first: Sequence,
-        /// Their number.
+        /// The number of appended messages.
         messages: u64,
     },
-    /// Answers `BeginOrder` and `AddItems`: the order has no sequence yet.
+    /// Answers `BeginOrder` and `AddItems` for a multipart order that is still open.
     Order {
-        /// Number of its items.
+        /// The number of items in the order.
         items: u64,
-        /// Their size in bytes.
+        /// The total size of the order's items in bytes.
         bytes: u64,
     },
-    /// Answers every command about an order that has its sequence.
+    /// Answers any command about a multipart order that is finished and so has become a message.
     Ordered {
-        /// The sequence.
+        /// The sequence of the message that the order became.
         sequence: Sequence,
     },
     /// Answers `RedriveDeadLetters`.
     RedrivenAll {
-        /// The release watermark then: dead letters of messages behind it went back under their own sequences, the
-        /// others entered at the tail, in order.
+        /// The watermark when the command was applied. Unreleased dead letters, above this watermark, were redriven in
+        /// place. The others were appended at the tail, in order.
         watermark: Sequence,
-        /// Sequence of the first one that entered at the tail.
+        /// The sequence of the first redrive that was appended at the tail.
         first: Sequence,
-        /// Their number.
+        /// The number of redrives that were appended at the tail.
         messages: u64,
-        /// True if they entered in order of origin; below feature level 3 it is that of their sequences.
+        /// True if the redrives were appended in order of origin. Below feature level 3, they are appended in order of
+        /// sequence.
         by_origin: bool,
     },
-    /// Answers an `UpdateInterface` that has discarded a part of the dead letters of the destinations that it removes.
-    /// The configuration is unchanged until the command has been repeated for the rest.
+    /// Answers an `UpdateInterface` that removes destinations and has discarded only some of their dead letters so far.
+    /// The configuration stays unchanged until repeats of the command have discarded the rest.
     Discarding {
-        /// Dead letters that are left.
+        /// The number of dead letters that remain to be discarded.
         left: u64,
     },
-    /// Answers `ChangeAccess`, except for the retention.
+    /// Answers any `ChangeAccess` except one that sets the audit retention.
     AccessChanged {
-        /// False if it was already so.
+        /// False if the requested state was already in effect.
         changed: bool,
     },
     /// Answers a `ChangeAccess` that sets the retention of audit rows.
     AuditRetention {
-        /// The retention until now.
+        /// The audit retention before the command, in days.
         previous_days: u32,
     },
     /// Answers `ReleaseInterfaces`.
     Released {
-        /// Number of interfaces of which a hold ended.
+        /// The number of interfaces on which a restore hold ended.
         interfaces: u64,
     },
     /// Answers `MarkReceived`.
     Received {
-        /// The destination's checkpoint, which is below the mark while messages are not released.
+        /// The destination's checkpoint. If some of the marked messages are not released yet, the checkpoint is still
+        /// below the marked sequence.
         checkpoint: Sequence,
         /// The destination's turn.
         turn: Turn,
-        /// False if it was already so.
+        /// False if the requested state was already in effect.
         changed: bool,
     },
     /// Answers `HoldDelivery` and `EndDeliveryHold`.
@@ -131,33 +133,34 @@ pub enum Reply {
         /// The destination and the reason of each hold that ended.
         ended: Vec<(String, String)>,
     },
-    /// Answers `SetFirstSequence` and `SetForwarding`.
+    /// Answers `SetFirstSequence`, `SetForwarding` and `ManageRepair`.
     Changed {
-        /// False if it was already so.
+        /// False if the requested state was already in effect.
         changed: bool,
     },
-    /// Answers a `Report` with a chain, whose own outcome was recorded.
+    /// Answers a `Report` that has chained outcomes, if the outcome of the assigned stage was recorded.
     Chained {
-        /// Number of the chain's outcomes that were recorded too.
+        /// The number of chained outcomes that were recorded after the assigned stage's outcome.
         recorded: u32,
     },
-    /// A repair, or a part of one, was executed.
+    /// Answers `RepairMessages`: a repair, or one part of it, was executed.
     Repaired {
-        /// What all its parts have done so far.
+        /// What all parts of the repair have done so far.
         progress: Box<crate::RepairProgress>,
-        /// The interface's number of derived ids, on which the next part is based.
+        /// The interface's count of derived ids after this part. The next part's `RepairBasis` must carry this value.
         derived_ids: u64,
     },
-    /// Late rejections were dismissed.
+    /// Answers the commands that dismiss late, unmatched or final rejections, or overdue replies.
     Dismissed {
-        /// Their number.
+        /// The number of items that were dismissed.
         dismissed: u64,
-        /// Those of the destination that are still open.
+        /// The number of items of the same kind that are still open.
         left: u64,
     },
 }
 
-/// Reason why a command changed nothing. The texts are for people: they name the value and what would be right.
+/// The reason why a command was refused and changed nothing. The error texts are shown to users, and state the
+/// offending value and what would be accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[allow(missing_docs, reason = "the texts say it")]
 pub enum Refusal {

@@ -1,8 +1,8 @@
-//! Turns what changed into rows for the store. `load.rs` reads them back.
+//! Turns the state's changes into rows for the store. `load.rs` reads the rows back.
 //!
-//! There are two kinds of rows. Payloads, records, events and the like are written when they come to be, since they are
-//! read from the store. What is in memory anyway is written only when the store is about to be flushed: a message that
-//! is done by then has cost no row, however often it changed.
+//! There are two kinds of rows. Rows that are read back from the store, such as payloads, records and events, are
+//! written as soon as they are created. Data that lives in memory anyway is written only just before the store is
+//! flushed. A message that has finished by then never costs a slot row, however often it changed.
 
 use crate::breaker::{Breaker, DependencyId};
 use crate::interface::{Dirty, Interface, Saved, Slot, destination_number};
@@ -11,10 +11,10 @@ use crate::session::Session;
 use crate::state::State;
 use std::convert::Infallible;
 
-/// Number of changes from which on [`State::save`] hands them over.
+/// The number of accumulated mutations at which [`State::save`] passes a batch to its callback.
 const SAVED_AT_ONCE: usize = 1_000;
-/// The same for [`State::take_ahead`], and most changed messages of one interface that it takes at once: to write them
-/// takes a millisecond.
+/// The batch size of [`State::take_ahead`], which also limits the changed messages taken from one interface per call.
+/// Writing such a batch takes about a millisecond.
 const AHEAD_AT_ONCE: usize = 500;
 
 impl State {
@@ -29,10 +29,11 @@ impl State {
         all
     }
 
-    /// Hands the same changes to `take` in parts of some interfaces each, which need never all be in memory.
+    /// Takes the same changes as [`State::take_mutations`], but passes them to `take` in batches of a few interfaces
+    /// each, so that they need not all be in memory at once.
     ///
     /// # Errors
-    /// What `take` returns. The changes that are left are lost then.
+    /// Any error that `take` returns. The remaining changes are lost in that case.
     pub fn save<E>(
         &mut self,
         take: &mut dyn FnMut(&mut Vec<Mutation>) -> Result<(), E>,
@@ -58,15 +59,16 @@ impl State {
         take(&mut mutations)
     }
 
-    /// Number of interfaces with changes that [`State::save`] would hand over.
+    /// Returns the number of interfaces with unsaved changes, which [`State::save`] would take.
     #[must_use]
     pub fn changed(&self) -> usize {
         self.dirty.len()
     }
 
-    /// Takes some of these changes ahead, the oldest first, so that [`State::save`] has less to hand over in one go:
-    /// only what changes again. Without that the rows make no state. `left` is the number of interfaces to go through,
-    /// and counts down.
+    /// Takes one batch of unsaved changes early, oldest first, so that the next [`State::save`] has to write only what
+    /// changes again. The stored rows do not form a consistent state until that save.
+    ///
+    /// `left` is the number of interfaces that remain to be processed, and is decremented for each completed interface.
     pub fn take_ahead(&mut self, left: &mut usize) -> Vec<Mutation> {
         let mut mutations = self.take_readable_mutations(Vec::new());
         while *left > 0 && mutations.len() < AHEAD_AT_ONCE {
@@ -86,15 +88,16 @@ impl State {
         mutations
     }
 
-    /// Takes the changes of rows that are read from the store. The store is not complete without the others, which
-    /// [`State::take_mutations`] takes. `empty` is a list for the next ones; where it has capacity it is not copied
-    /// while it grows.
+    /// Takes only the mutations of rows that are read back from the store, such as payloads and records. The store is
+    /// not complete without the other rows, which [`State::take_mutations`] takes.
+    ///
+    /// `empty` becomes the buffer for future mutations. Passing a vector with spare capacity avoids reallocations.
     pub fn take_readable_mutations(&mut self, empty: Vec<Mutation>) -> Vec<Mutation> {
         std::mem::replace(&mut self.mutations, empty)
     }
 
-    /// All rows that wait for [`State::take_mutations`] when they change, as they are now. Replicas have the same at the
-    /// same applied index.
+    /// Returns the current value of every row that lives in memory and is saved only by [`State::take_mutations`]. All
+    /// replicas return the same rows at the same applied index.
     #[must_use]
     pub fn rows_in_memory(&self) -> Vec<Mutation> {
         let mut mutations = vec![Mutation::Put(Key::Clock, Row::Clock(self.clock))];
@@ -114,7 +117,8 @@ fn put_breaker(id: DependencyId, breaker: &Breaker) -> Mutation {
     Mutation::Put(Key::Breaker(id), Row::Breaker(Box::new(breaker.clone())))
 }
 
-/// Takes the changes of one interface, but of its messages only `slots_max`. Returns true if there are more.
+/// Appends the unsaved changes of one interface to `mutations`, limited to `slots_max` messages. Returns true if more
+/// changes remain.
 fn take_changes(
     interface: &mut Interface,
     slots_max: usize,
@@ -130,11 +134,11 @@ fn take_changes(
     interface.dirty.listed
 }
 
-/// Adds the changed rows of one interface.
+/// Appends the rows of one interface that `dirty` marks as changed.
 ///
 /// # Panics
-/// If the rows could not be loaded again. Apply quarantines an interface before it comes to that, so only a bug in the
-/// quarantine can cause it; and written once, such rows would keep every node from starting.
+/// If the rows could not be loaded again, because writing such rows would keep every node from starting. Apply
+/// quarantines an inconsistent interface first, so only a bug in the quarantine logic can cause this panic.
 fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutation>) {
     assert!(
         interface.quarantine.is_some() || interface.has_its_slots(),
@@ -183,9 +187,10 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
     }
     mutations.reserve(dirty.slots.len());
     for sequence in &dirty.slots {
-        // Messages that have finished meanwhile have left the ring, and have a record instead.
+        // A message that has finished in the meantime has no slot any more, and is stored as a record instead.
         if let Some(slot) = interface.slot(*sequence) {
-            // As it will be loaded again, whatever this replica has stored so far.
+            // Reset `saved` to the value that loading gives, so that the row is the same on every replica regardless of
+            // when each last saved.
             let slot = Slot {
                 saved: Saved::AsItIs,
                 ..slot.clone()

@@ -1,8 +1,8 @@
-//! Producers' sessions, which record the last response that each producer has received.
+//! Producer sessions, which record the last ingest response that each producer has received.
 //!
-//! A producer replays what got no response, and other producers may meanwhile have pushed those messages out of the
-//! last `dedup_messages`. Such messages are kept with their session, so that the replay is still recognized (guarantee
-//! 4).
+//! A producer replays the messages that got no response. Meanwhile, other producers may have pushed those messages out
+//! of the last `dedup_messages`. Such messages are kept with their session, so that the replay is still recognized
+//! (guarantee 4).
 
 use crate::ids::{Digest, MessageId, ProducerSession, Sequence};
 use serde::{Deserialize, Serialize};
@@ -13,31 +13,35 @@ use std::fmt;
 #[derive(Clone)]
 pub(crate) struct Session {
     pub(crate) id: ProducerSession,
-    /// Its tag on remembered messages: from 1, and reused once the session is gone.
+    /// The one-byte tag that marks this session's messages in the deduplication queue. Numbers start at 1, and are
+    /// reused after a session is evicted.
     pub(crate) number: u8,
-    /// Its first message since the interface has kept it apart; earlier ones belong to a time that was forgotten.
+    /// The sequence of the session's first message since the interface began to track the session. Earlier messages
+    /// with the same tag belong to an evicted session.
     pub(crate) since: Sequence,
-    /// Sequence through which it has received the answers to its messages.
+    /// The sequence up to which the session has received its ingest responses.
     pub(crate) received: Sequence,
-    /// Finished messages whose answers it has not received, older than those that the interface remembers in any case.
+    /// The session's finished messages that have left the deduplication queue before the session received their ingest
+    /// responses.
     pub(crate) unreceived: VecDeque<(Sequence, UnreceivedAnswer)>,
 }
 
-/// A finished message whose producer may not have received the answer.
+/// A finished message that is remembered for deduplication because its producer may not have received the ingest
+/// response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreceivedAnswer {
-    /// The session that sent it.
+    /// The session that sent the message.
     pub session: ProducerSession,
-    /// Its id.
+    /// The message's id.
     pub message_id: MessageId,
-    /// Hash of the ingested bytes.
+    /// The hash of the payload and headers as they were ingested.
     pub digest: Digest,
-    /// The hour of cluster time in which it finished.
+    /// The hour of cluster time in which the message finished.
     pub hour: u32,
 }
 
 impl fmt::Debug for Session {
-    // Replicas may have given the session different numbers.
+    // Omits `number`, because replicas with equal states may have numbered the session differently.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session")
             .field("id", &self.id)

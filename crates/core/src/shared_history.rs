@@ -1,7 +1,8 @@
 //! The part of a recovered node's log that the old cluster is known to have committed.
 //!
-//! The entries after it, the *tail*, take effect in a recovery. But a later leader may have committed other ones in
-//! their place, so their sequences, edit numbers, log indexes and audit numbers may have had another meaning.
+//! A recovery also applies the entries after that part, the *log tail*. But a later leader of the old cluster may have
+//! committed other entries in their place, so the tail's sequences, edit numbers, log indexes and audit numbers may
+//! have had another meaning there.
 
 use crate::command::Command;
 use crate::ids::{Incarnation, InterfaceId, Sequence};
@@ -9,31 +10,34 @@ use crate::interface::Interface;
 use crate::state::State;
 use std::collections::BTreeMap;
 
-/// Where the state stood before the tail.
+/// A summary of the state at the last log entry that is known to be committed. A recovery uses the summary to set the
+/// branch points.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedHistory {
     /// The last log entry that is known to be committed.
     pub log_index: u64,
-    /// The number of the last audit row at that entry.
+    /// The number of the last audit row as of `log_index`.
     pub audit_number: u64,
-    /// The interfaces at that entry. A [`Restore`](crate::Restore) takes one that is missing as unchanged since.
+    /// The state of the interfaces as of `log_index`. A [`Restore`](crate::Restore) treats an interface that is missing
+    /// here as unchanged since then.
     pub interfaces: BTreeMap<InterfaceId, SharedInterface>,
 }
 
-/// Where an interface stood before the tail. The default is that of one that the tail created.
+/// An interface's counters at the last log entry that is known to be committed. The default value describes an
+/// interface that was created after that entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharedInterface {
-    /// Its release watermark.
+    /// The interface's watermark.
     pub watermark: Sequence,
-    /// Its last sequence.
+    /// The interface's last sequence.
     pub last_sequence: Sequence,
-    /// The number of edits of each origin that had any.
+    /// Maps each edited origin to its number of edits.
     pub edits: BTreeMap<Sequence, u16>,
 }
 
 impl SharedInterface {
-    /// What all histories of the interface's incarnation share. Nobody knows where they parted, so all that the
-    /// incarnation has accepted or edited is treated like a tail.
+    /// Returns the state that all histories of a forked incarnation certainly share. The point of divergence is
+    /// unknown, so everything that the incarnation accepted or edited is treated as possibly uncommitted.
     pub(crate) fn before_fork(interface: &Interface) -> Self {
         let inherited = |(origin, edits): (&Sequence, &u16)| {
             let mut later = interface.later_edits.get(origin).into_iter().flatten();
@@ -50,7 +54,8 @@ impl SharedInterface {
 
     fn of(interface: &Interface) -> Self {
         if !interface.has_had_messages() {
-            // The tail may lower its first sequence, and none of the messages after that is shared.
+            // No message is shared. The counters must be 0, because the uncommitted entries may lower the first
+            // sequence and then add messages.
             return Self::default();
         }
         Self {
@@ -75,10 +80,11 @@ impl SharedHistory {
         }
     }
 
-    /// Lowers the position in a grant of the tail to the branch point, and returns true if it was beyond that.
+    /// Caps the receiver position in a `Grant` command at the branch point, for a command in the possibly uncommitted
+    /// log tail. Returns true if the position was lowered.
     ///
-    /// A receiver may have brought it from a later leader to a deposed one, where it would acknowledge other messages.
-    /// Answers need no such limit: a leader sends only what it has committed.
+    /// A receiver may have got that position from a newer leader and presented it to a deposed leader, where it would
+    /// acknowledge different messages. Answers need no such cap, because a leader sends only what it has committed.
     pub fn limit_position(&self, current: Incarnation, command: &mut Command) -> bool {
         let Command::Grant(grant) = command else {
             return false;
@@ -93,7 +99,8 @@ impl SharedHistory {
         is_beyond
     }
 
-    /// Keeps the interfaces that differ in `state`, which has applied the tail, and adds those that the tail created.
+    /// Reduces `interfaces` to those that the possibly uncommitted log tail has changed or created. `state` must be the
+    /// state after applying that tail.
     #[must_use]
     pub fn differing_from(mut self, state: &State) -> Self {
         let differing = state.interfaces().filter_map(|interface| {

@@ -1,24 +1,25 @@
 //! An ordered set of small entries that takes little more memory than the entries themselves.
 //!
-//! A `BTreeMap` filled in ascending order leaves its nodes half empty, which for millions of dead letters is most of
-//! their cost.
+//! A `BTreeMap` filled in ascending order leaves its nodes half empty, and with millions of dead letters that waste
+//! would dominate the memory use.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Most entries in one block.
+/// The maximum number of entries in one block.
 const BLOCK: usize = 64;
-/// Entries by which a block's capacity grows.
+/// The number of entries by which a block's capacity grows at a time.
 const GROWTH: usize = 8;
 
-/// An entry that contains its key.
+/// An entry of [`SortedBlocks`], which contains its own sort key.
 pub(crate) trait Keyed: Copy {
     type Key: Ord + Copy;
 
     fn key(&self) -> Self::Key;
 }
 
-/// Entries in key order. No block is empty, and each is stored under a key at or below its first.
+/// An ordered set, stored as a map of small sorted blocks. No block is empty, and each block's map key is at or below
+/// the key of its first entry.
 #[derive(Clone)]
 pub(crate) struct SortedBlocks<T: Keyed> {
     blocks: BTreeMap<T::Key, Vec<T>>,
@@ -85,7 +86,8 @@ impl<T: Keyed> SortedBlocks<T> {
             insert_at(block, at, entry);
             return None;
         }
-        // Entries that come in ascending order leave full blocks behind.
+        // When appending at the very end, start a new block instead of splitting in half, so that ascending inserts
+        // leave full blocks.
         let split = if is_last && at == BLOCK {
             BLOCK
         } else {
@@ -122,7 +124,7 @@ fn insert_at<T>(block: &mut Vec<T>, at: usize, entry: T) {
 }
 
 impl<T: Keyed + fmt::Debug> fmt::Debug for SortedBlocks<T> {
-    // Equal replicas may have split their blocks at different entries.
+    // Prints only the entries, because replicas with equal states may have different block boundaries.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).finish()
     }

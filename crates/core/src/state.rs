@@ -29,52 +29,53 @@ use std::sync::Arc;
 pub struct State {
     pub(crate) clock: ClockRow,
     pub(crate) level: FeatureLevel,
-    /// Oldest first.
+    /// The restores from which the cluster descends, oldest first.
     pub(crate) restores: Vec<RestorePoint>,
     pub(crate) interfaces: Interfaces,
     pub(crate) names: BTreeMap<Arc<str>, InterfaceId>,
     pub(crate) totals: Totals,
     pub(crate) timings: Timings,
-    /// What the current entry decided about messages.
+    /// The watch events that the log entry being applied has produced so far. They are stored at the end of the entry.
     pub(crate) watched: Vec<WatchGroup>,
-    /// The hours of the log entries that decided something.
+    /// The first log index with watch events in each hour, for expiring those events.
     pub(crate) watch_hours: Hours,
     pub(crate) audit: AuditChain,
     pub(crate) access: Arc<Access>,
     pub(crate) breakers: Breakers,
     pub(crate) prefix_owners: BTreeMap<PrefixKey, Holder>,
     pub(crate) mutations: Vec<Mutation>,
-    /// Interfaces whose counters, slots or destinations changed since their mutations were taken.
+    /// The interfaces that have unsaved changes to their counters, slots or destinations.
     pub(crate) dirty: VecDeque<InterfaceId>,
     pub(crate) dead_letter_cache: DeadLetterCache,
-    /// Large interfaces that were deleted, until the caller takes them.
+    /// Large deleted interfaces, kept until the caller takes them to free their memory off the machine thread.
     pub(crate) deleted: Vec<Interface>,
 }
 
 /// Sums over all interfaces.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
-    /// Sum of their `dedup_messages`.
+    /// The sum of the interfaces' configured `dedup_messages`.
     pub(crate) dedup_messages: u64,
-    /// Finished messages that are remembered because their answers may not have been received.
+    /// The number of finished messages that are remembered because their producers may not have received the ingest
+    /// responses.
     pub(crate) unreceived: u64,
-    /// Dead letters, parked messages included.
+    /// The number of dead letters, including parked messages.
     pub(crate) dead_letters: u64,
-    /// Messages that are known because they were discarded.
+    /// The number of discarded messages whose ids are retained for deduplication.
     pub(crate) discarded: u64,
-    /// Final rejections that are listed for an operator.
+    /// The number of final rejections that are listed for an operator.
     pub(crate) listed_rejections: u64,
     pub(crate) held: HeldInterfaces,
 }
 
-/// Numbers of interfaces that are held since a restore.
+/// Counts of the interfaces that are under a restore hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeldInterfaces {
-    /// Those whose ingest is held.
+    /// The number of interfaces whose ingest is held.
     pub ingest: u64,
-    /// Those whose delivery is held.
+    /// The number of interfaces whose stages and deliveries are held.
     pub delivery: u64,
-    /// Those with either hold.
+    /// The number of interfaces that have at least one of the two holds.
     pub any: u64,
 }
 
@@ -105,7 +106,8 @@ impl HeldInterfaces {
 }
 
 impl Totals {
-    /// Most finished messages that one of `interfaces` may remember, whatever its own `dedup_messages` says.
+    /// Returns the per-interface limit on remembered messages that the cluster-wide deduplication cap imposes, given
+    /// the number of `interfaces`. The result is `u64::MAX` while the configured total is within the cap.
     pub(crate) fn share(self, interfaces: usize) -> u64 {
         if self.dedup_messages <= DEDUP_MESSAGES_TOTAL_MAX {
             u64::MAX
@@ -135,14 +137,14 @@ impl State {
         &self.restores
     }
 
-    /// The restore that ended an incarnation; `None` if that is not an ancestor of the current one.
+    /// Returns the restore that ended `incarnation`; `None` if that incarnation is not an ancestor of the current one.
     #[must_use]
     pub fn restore_after(&self, incarnation: Incarnation) -> Option<&RestorePoint> {
         let mut restores = self.restores.iter();
         restores.find(|restore| restore.previous == incarnation)
     }
 
-    /// Numbers of interfaces that are held since a restore.
+    /// Returns the counts of the interfaces that are under a restore hold.
     #[must_use]
     pub const fn held_interfaces(&self) -> HeldInterfaces {
         self.totals.held
@@ -154,7 +156,8 @@ impl State {
         self.totals.dead_letters
     }
 
-    /// An interface's effective `dedup_messages`: less than it has configured if all together exceed the cluster's cap.
+    /// Returns an interface's effective `dedup_messages`. This is less than the configured value if all interfaces
+    /// together exceed the cluster-wide cap.
     #[must_use]
     pub fn dedup_messages(&self, interface: &Interface) -> u32 {
         let share = u32::try_from(self.totals.share(self.interfaces.len()));
@@ -170,7 +173,7 @@ impl State {
         &self.timings
     }
 
-    /// The whole of a dead letter, from memory or else from the store.
+    /// Returns the full row of a dead letter, from the cache or else from the store.
     #[must_use]
     pub fn dead_letter(
         &self,
@@ -183,13 +186,14 @@ impl State {
         cached.or_else(|| store.dead_letter(interface, key))
     }
 
-    /// Keeps only the summaries of dead letters in memory. All mutations must have been taken and written to the store
-    /// that is given to [`State::apply_with`] from now on.
+    /// Evicts the full rows of dead letters from memory, leaving only the summaries. Before calling this, take all
+    /// mutations and write them to the store that later calls of [`State::apply_with`] will read.
     pub fn evict_dead_letters(&mut self) {
         self.dead_letter_cache.0.clear();
     }
 
-    /// Takes the large interfaces that were deleted, to be dropped where nobody waits for their memory to be freed.
+    /// Takes the large interfaces that were deleted, so that the caller can drop them on a thread where freeing the
+    /// memory delays nothing.
     pub fn take_deleted(&mut self) -> Vec<Interface> {
         std::mem::take(&mut self.deleted)
     }
@@ -206,26 +210,27 @@ impl State {
         self.clock.cluster_time
     }
 
-    /// The latest wall clock of any leader, for people.
+    /// Returns the latest wall-clock time that any leader has put into the log, for display.
     #[must_use]
     pub const fn wall_time(&self) -> WallTime {
         self.clock.wall_time
     }
 
-    /// The last proposal whose ingests were executed; n = 0 if the first of its run was lost.
+    /// Returns the position of the last proposal whose ingests were executed. `n` is 0 if the first proposal of the
+    /// current run was lost.
     #[must_use]
     pub const fn position(&self) -> RunPosition {
         self.clock.position
     }
 
-    /// Where the chain of operators' actions stands.
+    /// Returns the state of the audit trail's hash chain.
     #[must_use]
     pub const fn audit(&self) -> &AuditChain {
         &self.audit
     }
 
-    /// Tokens, grants and denied certificates. While a clone is kept, the pointer changes if and only if they are changed
-    /// or the state is replaced.
+    /// Returns the tokens, role grants and denied certificates. A caller that keeps a clone of the `Arc` can detect
+    /// changes by comparing pointers: the pointer changes if and only if this data is changed or the state is replaced.
     #[must_use]
     pub const fn access(&self) -> &Arc<Access> {
         &self.access
@@ -243,15 +248,16 @@ impl State {
         &self.prefix_owners
     }
 
-    /// An interface.
+    /// Returns the interface with this id, if it exists.
     #[must_use]
     pub fn interface(&self, id: InterfaceId) -> Option<&Interface> {
         self.interfaces.get(&id)
     }
 
-    /// Reads a little of each of these messages and their interfaces, which one is about to look at in turn: with
-    /// thousands of them hardly any is in the processor's caches, and it waits for many at once in the time of one.
-    /// Where there is no such message it is the interface's newest one.
+    /// Prefetches these messages and their interfaces into the CPU cache, before the caller processes them one by one.
+    ///
+    /// With thousands of interfaces, few are cached, and prefetching overlaps the cache misses. If a sequence has no
+    /// slot, the interface's newest message is prefetched instead.
     pub fn read_ahead(&self, messages: impl Iterator<Item = (InterfaceId, Sequence)>) {
         self.interfaces.read_ahead(messages);
     }
@@ -262,27 +268,28 @@ impl State {
         self.interfaces.get(self.names.get(name)?)
     }
 
-    /// Every interface, by id.
+    /// Iterates over all interfaces, sorted by id.
     pub fn interfaces(&self) -> impl Iterator<Item = &Interface> {
         self.interfaces.values()
     }
 
-    /// Interfaces by name, from the first one after `after`.
+    /// Iterates over the interfaces in name order, starting after the name `after`.
     pub fn interfaces_by_name(&self, after: &str) -> impl Iterator<Item = &Interface> {
         use std::ops::Bound::{Excluded, Unbounded};
         let names = self.names.range::<str, _>((Excluded(after), Unbounded));
         names.filter_map(|(_, id)| self.interfaces.get(id))
     }
 
-    /// The interfaces in the order of their names, from this name on.
+    /// Iterates over the interfaces in name order, starting at the name `first`, inclusive.
     pub fn interfaces_from(&self, first: &str) -> impl Iterator<Item = &Interface> {
         self.interface_named(first)
             .into_iter()
             .chain(self.interfaces_by_name(first))
     }
 
-    /// The sequence that a [`ForgetFinished`](crate::ForgetFinished) of an interface should name at this time, if there
-    /// is anything to forget. Read from memory alone.
+    /// Returns the sequence for a [`ForgetFinished`](crate::ForgetFinished) command if the interface has expired
+    /// records, payloads or deduplication entries at `now`, and otherwise `None`. This function does not read the
+    /// store.
     #[must_use]
     pub fn forgettable(&self, interface: &Interface, now: ClusterTime) -> Option<Sequence> {
         if interface.is_held() {
@@ -294,7 +301,8 @@ impl State {
                 .hours
                 .over_through(interface.config.keep_record_hours.into(), now, last);
         if interface.awaits_resends(now).is_some() {
-            // Known messages keep their records, however old they are.
+            // While senders may resend after a restore, the messages that deduplication knows keep their records
+            // regardless of age.
             through = through.min(Sequence(interface.known_from().0.saturating_sub(1)));
             if interface.config.stores_ids(self.level) {
                 through = through.min(interface.forgotten_through);
@@ -312,7 +320,7 @@ impl State {
         forgets.then_some(through)
     }
 
-    /// Every effect that a new leader has to act on.
+    /// Returns effects for all outstanding work, from which a new leader rebuilds its queues.
     #[must_use]
     pub fn resume(&self) -> Vec<Effect> {
         let mut effects = Vec::new();
@@ -327,8 +335,8 @@ impl State {
         effects
     }
 
-    /// Interfaces with a broken invariant that this replica found when it loaded its state, and that the log has not
-    /// quarantined yet, with the invariant's name.
+    /// Iterates over the interfaces that had a broken invariant when this replica loaded its state and that no log
+    /// entry has quarantined yet, each with the invariant's name.
     pub fn suspects(&self) -> impl Iterator<Item = (&Interface, &'static str)> {
         let interfaces = self.interfaces.values();
         interfaces.filter_map(|interface| Some((interface, interface.suspect?)))

@@ -1,8 +1,9 @@
-//! The ids that the store knows after memory has forgotten them (guarantee 4). Since feature level 7.
+//! Message ids that are stored on disk, so that duplicates are recognized after the ids have left memory (guarantee 4).
+//! Since feature level 7.
 //!
-//! Apply writes and deletes their rows, but never reads them. The leader looks a message up before it proposes it, and
-//! the command carries the result. A row is written when its message is accepted, so it exists long before memory
-//! forgets the id, and the message need not remember that it wants one.
+//! Apply writes and deletes these rows, but never reads them. The leader looks a message up before proposing it, and
+//! the command carries the result. A row is written when its message is accepted. The row therefore exists long before
+//! the id leaves memory, and the message needs no flag to write the row later.
 
 use crate::config::InterfaceConfig;
 use crate::ids::{ClusterTime, Digest, MessageId, Sequence};
@@ -10,17 +11,19 @@ use crate::interface::Interface;
 use crate::level::FeatureLevel;
 use crate::limits::DEDUP_MESSAGES_DEFAULT;
 
-/// What a repeat has in common with its original. An id that is reused with other contents has a row for each use.
+/// The key under which a message is stored for deduplication: the id and a hash of the contents. An id that is reused
+/// with other contents has one row for each use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredId {
     /// The id under which the producer sent the message.
     pub message_id: MessageId,
-    /// The hash of its contents, which only has to tell the uses of one id apart.
+    /// A hash of the message's digest. 64 bits suffice, because the hash only has to distinguish the uses of one id.
     pub contents: u64,
 }
 
 impl StoredId {
-    /// That of a message. A producer may supply any bytes as the digest, so they are hashed and not cut.
+    /// Creates the stored id of a message. A producer may supply arbitrary bytes as the digest, so the digest is hashed
+    /// instead of truncated.
     #[must_use]
     pub fn new(message_id: MessageId, digest: Digest) -> Self {
         Self {
@@ -29,7 +32,7 @@ impl StoredId {
         }
     }
 
-    /// Sorts before every other row of this id.
+    /// Returns the lowest possible key for this message id, as the start of a range scan.
     #[must_use]
     pub const fn first_of(message_id: MessageId) -> Self {
         Self {
@@ -39,12 +42,12 @@ impl StoredId {
     }
 }
 
-/// What the leader has found in the store about a message that it proposes.
+/// The result of the leader's lookup of a message among the stored ids, which the proposed command carries to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// It did not look, and the message gets no row.
+    /// The leader did no lookup, and the message gets no stored id.
     Skipped,
-    /// The message has no row, and gets one if it is accepted.
+    /// The message has no stored id yet, and gets one if it is accepted.
     Absent,
     /// The message was accepted before, under this sequence.
     Found(Sequence),
@@ -57,7 +60,8 @@ impl From<Option<Sequence>> for Lookup {
 }
 
 impl InterfaceConfig {
-    /// Returns true if ids are stored and looked up. A smaller window than the default asks for ids to be forgotten soon.
+    /// Returns true if this interface stores message ids on disk and looks them up. A `dedup_messages` below the
+    /// default turns this off, because such a setting asks for ids to be forgotten soon.
     #[must_use]
     pub fn stores_ids(&self, level: FeatureLevel) -> bool {
         level >= FeatureLevel::V7 && self.dedup_messages >= DEDUP_MESSAGES_DEFAULT
@@ -65,7 +69,7 @@ impl InterfaceConfig {
 }
 
 impl Interface {
-    /// The last sequence whose stored id has expired. None does while senders may resend after a restore.
+    /// Returns the last sequence whose stored id has expired. The result is 0 while senders may resend after a restore.
     #[must_use]
     pub fn ids_expired_through(&self, now: ClusterTime) -> Sequence {
         if self.is_newly_restored(now) {

@@ -1,61 +1,66 @@
-//! The index keys by which messages are found later: an id, a key, a header, an outcome, or the message that they were
-//! made from.
+//! The keys of the search index, by which messages are found: by id, message key, header, outcome or origin.
 //!
-//! All have the same size. Those of contents are hashes, so the store's keys contain no patients' data in clear text.
+//! All index keys have the same size. Keys that derive from a message's contents are hashes, so the store's keys
+//! contain no patient data in clear text.
 
 use crate::ids::{DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence};
 use crate::interface::Undelivered;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// Sequences in a block of the search index. Blocks end at the multiples of this number.
+/// The number of sequences in a *block*, the unit that a query can skip if a destination got none of its messages.
+/// Blocks end at multiples of this number.
 pub const INDEX_BLOCK: u64 = 256;
 
-/// What the finished messages of the current [block](INDEX_BLOCK) lack. Empty if the block's beginning was not noted, or
-/// if the destinations have changed since.
+/// Tracks which destinations have had no message so far in the current [block](INDEX_BLOCK) of finished sequences, so
+/// that queries can later skip the block. Both sets are empty if tracking did not start at the block's beginning, or if
+/// the destinations have changed since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockAbsence {
-    /// The destinations that got none of them.
+    /// The destinations to which no message of the block was delivered.
     pub none_delivered: DestinationSet,
-    /// The destinations that none of them was meant for.
+    /// The destinations to which no message of the block was routed.
     pub none_meant_for: DestinationSet,
 }
 
-/// Hash of something that a message can be found by. Nobody can read from it what that was.
+/// A key of the search index. A searchable value, such as a header, is hashed, so the key does not reveal the value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IndexKey(pub [u8; 16]);
 
 impl IndexKey {
-    /// A destination was done with it although its last attempt got no reply. Since feature level 5, like the next one.
+    /// The index key of messages whose delivery to a destination ended although the last attempt got no reply. Since
+    /// feature level 5.
     pub const UNACKNOWLEDGED: Self = Self::of_block(8, DestinationNumber(0));
-    /// A receiver's last reply refused it, or a stage finally rejected it.
+    /// The index key of messages that a receiver's last reply refused, or that a stage finally rejected. Since feature
+    /// level 5.
     pub const REJECTED: Self = Self::of_block(9, DestinationNumber(0));
 
-    /// The id of a message.
+    /// Returns the index key for finding a message by its id.
     #[must_use]
     pub fn id(id: MessageId) -> Self {
         Self::of(b'i', &[], id.0.as_bytes())
     }
 
-    /// The key that it shares with others.
+    /// Returns the index key for finding messages by their message key.
     #[must_use]
     pub fn key(key: &MessageKey) -> Self {
         Self::of(b'k', &[], key.bytes())
     }
 
-    /// One of its headers.
+    /// Returns the index key for finding messages by a header's name and value.
     #[must_use]
     pub fn header(name: &str, value: &str) -> Self {
         Self::of(b'h', name.as_bytes(), value.as_bytes())
     }
 
-    /// The first sequence of the message that it was made from.
+    /// Returns the index key for finding the copies of the message with this origin.
     #[must_use]
     pub fn origin(origin: Sequence) -> Self {
         Self::of(b'o', &[], &origin.0.to_be_bytes())
     }
 
-    /// An outcome that it finished with, for any destination. Since feature level 4.
+    /// Returns the index key for finding messages that finished with this outcome at any destination. Since feature
+    /// level 4.
     #[must_use]
     pub const fn outcome(outcome: Undelivered) -> Self {
         let mut term = [0; 16];
@@ -68,8 +73,8 @@ impl IndexKey {
         Self(term)
     }
 
-    /// No message of the [block](INDEX_BLOCK) that ends with this one was delivered to a destination, or to any. Since
-    /// feature level 4.
+    /// Returns the index key that marks a [block](INDEX_BLOCK) in which no message was delivered to `destination`, or
+    /// to any destination if that is `None`. The key is stored for the block's last sequence. Since feature level 4.
     #[must_use]
     pub const fn none_delivered(destination: Option<DestinationNumber>) -> Self {
         match destination {
@@ -78,7 +83,8 @@ impl IndexKey {
         }
     }
 
-    /// No message of the [block](INDEX_BLOCK) that ends with this one was meant for a destination. Since feature level 4.
+    /// Returns the index key that marks a [block](INDEX_BLOCK) in which no message was routed to `destination`. The key
+    /// is stored for the block's last sequence. Since feature level 4.
     #[must_use]
     pub const fn none_meant_for(destination: DestinationNumber) -> Self {
         Self::of_block(7, destination)

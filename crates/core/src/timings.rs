@@ -1,7 +1,7 @@
-//! Counts and durations of what this replica has applied since its state was loaded.
+//! Metrics: counts and durations of what this replica has applied since its state was loaded.
 //!
-//! Replicas load at different times, so these differ between them. They are therefore in no row or state hash, and
-//! apply never reads them.
+//! Replicas load at different times, so their values differ. The values are therefore not part of any row or state
+//! hash, and never influence apply.
 
 use crate::interface::RejectionPlace;
 use std::collections::BTreeMap;
@@ -12,34 +12,36 @@ pub const BUCKET_BOUNDS_MS: [u64; 20] = [
     1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000,
     900_000, 3_600_000, 14_400_000, 86_400_000,
 ];
-/// Stage names that are counted separately.
+/// The maximum number of stage names that get their own metrics.
 const STAGE_NAMES_MAX: usize = 64;
-/// Stands for all further stages. It is not a valid stage name.
+/// The name under which all stages beyond `STAGE_NAMES_MAX` are counted. This is not a valid stage name, so it cannot
+/// collide with one.
 const OTHER_STAGES: &str = "(other)";
 
 /// A histogram of durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Durations {
-    /// The count for each of [`BUCKET_BOUNDS_MS`], not cumulative, and last that of all longer durations.
+    /// The non-cumulative count for each bound in [`BUCKET_BOUNDS_MS`], followed by the count of all longer durations.
     pub buckets: [u64; BUCKET_BOUNDS_MS.len() + 1],
     /// The sum of the durations, in milliseconds.
     pub sum_ms: u64,
 }
 
-/// Counts and durations of messages, by the wall times of the log entries.
+/// Counts and durations of messages, measured by the wall-clock times of the log entries.
 ///
-/// Redrives at the tail and resends keep the ingest time of their origin, so they have no durations.
+/// Redrives at the tail and resends are left out of the durations, because a copy may keep the ingest time of its
+/// origin.
 #[derive(Clone, Default)]
 pub struct Timings {
-    /// New sequences.
+    /// The number of sequences assigned, including copies.
     pub accepted: u64,
-    /// Acknowledged messages, once for each destination.
+    /// The number of acknowledged messages, counted once for each destination.
     pub delivered: u64,
-    /// From ingest to acknowledgment, once for each destination.
+    /// The time from ingest to acknowledgment, recorded once for each destination.
     pub delivery: Durations,
-    /// From entering a stage to completing it, by stage name.
+    /// The time from entering a stage to completing it, by stage name.
     pub stages: BTreeMap<String, Durations>,
-    /// Final rejections, by stage or destination.
+    /// The number of final rejections in each stage and at each destination.
     pub final_rejections: BTreeMap<RejectionPlace, u64>,
 }
 
@@ -56,7 +58,7 @@ impl Durations {
         self.buckets.iter().sum()
     }
 
-    /// Adds what another histogram has counted between two of its states.
+    /// Adds the difference between two snapshots of another histogram, `later` minus `earlier`, to this histogram.
     pub fn add_between(&mut self, earlier: &Self, later: &Self) {
         let pairs = earlier.buckets.iter().zip(&later.buckets);
         for (count, (earlier, later)) in self.buckets.iter_mut().zip(pairs) {
@@ -68,7 +70,7 @@ impl Durations {
 }
 
 impl Timings {
-    /// Changes the durations of a stage. It allocates only for a new name.
+    /// Runs `change` on the histogram of the stage `name`. Allocates only if the name is new.
     pub fn change_stage(&mut self, name: &str, change: impl FnOnce(&mut Durations)) {
         let is_full = self.stages.len() >= STAGE_NAMES_MAX;
         match self.stages.get_mut(name) {
@@ -89,7 +91,7 @@ impl Timings {
 }
 
 impl fmt::Debug for Timings {
-    // Equal replicas may have been loaded at different times.
+    // Omits the values, because replicas with equal states may have been loaded at different times.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Timings").finish_non_exhaustive()
     }

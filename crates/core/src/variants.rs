@@ -1,39 +1,44 @@
-//! Messages that came under one id with different payloads: an order that was refused, and the corrected one.
+//! *Variants*: messages that were sent under one id with different payloads, such as a rejected lab order and its
+//! correction.
 //!
-//! There is a next one only after the dead letter of the one before was discarded (guarantee 4). A message of which
-//! others were made, such as a redrive, is here as well: its id stays known while one of them can be delivered, though
-//! the message is finished and its dead letter replaced. So there are few, and none for most interfaces.
+//! An id gets another variant only after the previous variant's dead letter was discarded (guarantee 4). A message that
+//! has copies, such as redrives, is tracked here too: its id must stay known while a copy can be delivered, even though
+//! the message is finished and its dead letter was replaced. Variants are therefore rare, and most interfaces have
+//! none.
 
 use crate::ids::{ClusterTime, Digest, MessageId, Sequence};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One of the messages of an id. The first one becomes a variant when its dead letter is discarded, or another message is
-/// made of it.
+/// The deduplication entry of one of the messages that were sent under one id. The first message of an id gets an entry
+/// only when its dead letter is discarded or the message is copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Variant {
-    /// Id under which producers send it.
+    /// The id under which the producer sent the message.
     pub sent_as: MessageId,
-    /// Id of its own: `sent_as` for the first, derived from that for the others.
+    /// The message's own unique id. This equals `sent_as` for the first message, and is derived from `sent_as` for a
+    /// correction.
     pub message_id: MessageId,
-    /// Hash of its ingested bytes.
+    /// The hash of the payload and headers as they were ingested.
     pub digest: Digest,
-    /// Sequence of the message that it corrects.
+    /// The sequence of the message that this message corrects, if any.
     pub corrects: Option<Sequence>,
-    /// True from when its dead letter was discarded until another payload came.
+    /// True while the message may be corrected: from the discard of its dead letter until another payload arrives under
+    /// the id.
     pub discarded: bool,
-    /// When its dead letter was discarded, for as long as that keeps it known. Since feature level 3.
+    /// The time at which the message's dead letter was discarded. The field is set for as long as the discard keeps the
+    /// id known to deduplication. Since feature level 3.
     #[serde(skip)]
     pub retained_since: Option<ClusterTime>,
 }
 
-/// The variants of an interface.
+/// An interface's [`IdVariant`] entries by sequence, with indexes by producer id and by discard time.
 #[derive(Clone, Debug)]
 pub(crate) struct Variants {
     rows: BTreeMap<Sequence, Variant>,
-    /// Sequences of each id that producers send.
+    /// Pairs of (id that the producer sent, sequence), for finding all variants of an id.
     sent_as: BTreeSet<(MessageId, Sequence)>,
-    /// Those that are known because they were discarded, the oldest first.
+    /// The (discard time, sequence) pairs of the variants whose ids are retained because of a discard, oldest first.
     retained: BTreeSet<(ClusterTime, Sequence)>,
 }
 
@@ -67,12 +72,12 @@ impl Variants {
         }
     }
 
-    /// Number of variants that are known because they were discarded.
+    /// Returns the number of variants whose ids are retained because of a discard.
     pub(crate) fn retained(&self) -> u64 {
         self.retained.len() as u64
     }
 
-    /// The one of them that was discarded first.
+    /// Returns the discard time and sequence of the retained variant that was discarded first.
     pub(crate) fn oldest_retained(&self) -> Option<(ClusterTime, Sequence)> {
         self.retained.first().copied()
     }
@@ -81,7 +86,7 @@ impl Variants {
         self.rows.keys().copied()
     }
 
-    /// Variants of an id, the newest first.
+    /// Iterates over the messages that were sent under the id `sent_as`, newest first.
     pub(crate) fn of(&self, sent_as: MessageId) -> impl Iterator<Item = (Sequence, &Variant)> {
         let all = (sent_as, Sequence::ZERO)..=(sent_as, Sequence(u64::MAX));
         let sequences = self.sent_as.range(all).rev();

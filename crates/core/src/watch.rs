@@ -1,7 +1,7 @@
 //! The rows that record the outcomes of messages for watches, in the order in which the log decided them.
 //!
-//! They are stored by log index and are the same on every replica. A watch therefore needs no state on the server, and
-//! can continue from its cursor on any node.
+//! The rows are keyed by log index and are the same on every replica. A watch therefore needs no state on the server,
+//! and can continue from its cursor on any node.
 
 use crate::ids::{MessageId, Sequence, WallTime};
 use crate::interface::{FailCause, Status};
@@ -10,13 +10,13 @@ use serde::{Deserialize, Deserializer, Serialize};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// What one log entry decided, or [`WATCH_EVENTS_MAX`] events of it.
+/// The watch events of one log entry. An entry with more than [`WATCH_EVENTS_MAX`] events is split into several rows.
 ///
-/// A row names interfaces and destinations as they were called then, so that it can be reported when they have changed,
-/// or are gone.
+/// A row contains the names that interfaces and destinations had at the time, so that the events can still be reported
+/// after those are changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchRow {
-    /// Time of the entry, for people.
+    /// The wall-clock time of the log entry, for display.
     pub at: WallTime,
     /// The events, in order.
     pub groups: Vec<WatchGroup>,
@@ -28,7 +28,7 @@ pub struct WatchGroup {
     /// Name of the interface.
     #[serde(serialize_with = "str::serialize", deserialize_with = "shared")]
     pub interface: Arc<str>,
-    /// Name of the destination; empty for all of them.
+    /// The name of the destination; empty if the events apply to all destinations.
     #[serde(serialize_with = "str::serialize", deserialize_with = "shared")]
     pub destination: Arc<str>,
     /// The events, in order.
@@ -39,39 +39,41 @@ fn shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Err
     String::deserialize(deserializer).map(Arc::from)
 }
 
-/// What became of a message.
+/// One outcome of a message, as reported to a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchEvent {
-    /// Its sequence.
+    /// The message's sequence.
     pub sequence: Sequence,
-    /// The first sequence of the message and of everything made from it.
+    /// The sequence under which the message was first ingested, which all its copies share.
     pub origin: Sequence,
-    /// The id under which its producer sent it.
+    /// The id under which the producer sent the message.
     pub message_id: MessageId,
-    /// What became of it.
+    /// What happened to the message.
     pub kind: WatchKind,
-    /// True if something that is kept may still be delivered in its place: a dead letter, or a message made from it.
+    /// True if the message may still be delivered later, through a dead letter or a copy.
     pub may_come: bool,
 }
 
-/// What may become of a message.
+/// The outcomes that a watch reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchKind {
-    /// The destination acknowledged it.
+    /// The destination acknowledged the message.
     Delivered,
-    /// The destination got a skip marker in its place, or refused it, and is past it.
+    /// The destination has moved past the message without accepting it: it got a skip marker instead, or refused the
+    /// message.
     Skipped(Status),
-    /// It failed in a stage.
+    /// The message failed in a stage.
     Failed(FailCause),
-    /// It holds back those behind it until an operator decides.
+    /// The message blocks later messages until an operator decides.
     Held,
-    /// An operator cancelled what was kept of it.
+    /// An operator canceled the message while it was kept in a key hold.
     Cancelled,
-    /// An operator discarded its dead letter.
+    /// An operator discarded the message's dead letter.
     Discarded,
 }
 
-/// Splits what one entry decided into rows, each with the number of its first event.
+/// Splits the watch events of one log entry into rows of at most `WATCH_EVENTS_MAX` events. Returns each row with the
+/// index of its first event within the entry.
 pub(crate) fn rows(at: WallTime, groups: Vec<WatchGroup>) -> Vec<(u32, WatchRow)> {
     let events: usize = groups.iter().map(|group| group.events.len()).sum();
     if events <= WATCH_EVENTS_MAX {

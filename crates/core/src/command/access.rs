@@ -1,20 +1,21 @@
 //! Commands that change tokens, grants and the audit trail's retention. All belong to feature level 3.
 //!
-//! They carry only the hash of a token, so no secret is written to the log.
+//! The commands carry only the hash of a token, so no secret is written to the log.
 
 use crate::access::{RoleGrant, TokenHash};
 use crate::ids::WallTime;
 
-/// One change of access.
+/// A command that makes one change to the access control state.
 #[derive(Clone, Debug)]
 pub struct ChangeAccess {
-    /// The proposer's wall clock. It says which tokens have expired, so that apply reads no clock.
+    /// The proposer's wall-clock time. Apply cannot read a clock, so it uses this time to decide which tokens have
+    /// expired.
     pub now: WallTime,
     /// The change.
     pub change: AccessChange,
 }
 
-/// What a [`ChangeAccess`] does. Identities have their prefix: `token:NAME` or `cert:NAME`.
+/// The operation of a [`ChangeAccess`] command. Identities include their prefix, as in `token:NAME` or `cert:NAME`.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the fields are explained with their variants")]
 pub enum AccessChange {
@@ -26,18 +27,20 @@ pub enum AccessChange {
     },
     /// Marks a token as revoked, and removes its grants.
     RevokeToken { identity: String },
-    /// Adds a grant.
+    /// Adds a role grant to an identity.
     Grant { identity: String, grant: RoleGrant },
-    /// Removes exactly this grant.
+    /// Removes the identity's role grant that equals `grant` exactly.
     Revoke { identity: String, grant: RoleGrant },
     /// Denies certificates with this serial number, or allows them again.
     SetDenied { serial: String, denied: bool },
-    /// Makes these the first admins, unless there is one already. An identity with a hash is a token that never expires.
+    /// Makes the listed identities admins, unless the cluster already has an admin. An identity that comes with a hash
+    /// is also created as a token that never expires.
     FirstAdmins {
         admins: Vec<(String, Option<TokenHash>)>,
     },
-    /// After a lock-out: adds a token that is an admin on all interfaces, whatever the limits. Repeating it, even after
-    /// that token was revoked, changes nothing. It replaces any other token of that identity.
+    /// Recovers from an admin lockout: adds a token that is an admin on all interfaces, ignoring the limits on tokens
+    /// and grants. The token replaces any other token of the identity. Repeating the command changes nothing, even
+    /// after the token was revoked.
     Recover {
         identity: String,
         hash: TokenHash,

@@ -1,42 +1,41 @@
 //! Commands about the whole cluster: the audit trail, the comparison of replicas and the feature level.
 //!
-//! They are in the log because each must take effect at the same index on every replica.
+//! These commands go through the log because each must take effect at the same index on every replica.
 
 use super::Command;
 use crate::level::FeatureLevel;
 
-/// An operator's command. If it changes something, it leaves an audit row.
+/// Wraps an operator's command, so that an audit row is written if the command changes something.
 #[derive(Clone, Debug)]
 pub struct Operate {
-    /// Who asks for it, as the caller says.
+    /// The name of the operator, for the audit row.
     pub actor: String,
-    /// Why, as the caller says.
+    /// The reason that the operator gave, for the audit row.
     pub why: String,
     /// The command.
     pub command: Box<Command>,
 }
 
-/// Leaves an audit row about something that the state machine does not do itself: a change of the cluster's members,
-/// or a read.
+/// Writes an audit row for an action that happens outside the state machine: a membership change or a read.
 #[derive(Clone, Debug)]
 pub struct RecordAction {
-    /// Who asks for it, as the caller says.
+    /// The name of the caller, for the audit row.
     pub actor: String,
-    /// Why, as the caller says.
+    /// The reason that the caller gave, for the audit row.
     pub why: String,
-    /// What is done, in a word.
+    /// A one-word name of the action.
     pub action: String,
     /// Name of the interface; empty for the cluster. Ignored below feature level 3.
     pub interface: String,
-    /// To what.
+    /// A human-readable description of the action's target.
     pub detail: String,
 }
 
-/// Changes nothing. It marks the entry as of which every replica hashes its state, so that the hashes can be compared.
-/// The leader proposes it only from feature level 3 on.
+/// Marks the log entry at which every replica hashes its state, so that the hashes can be compared. The command changes
+/// nothing. The leader proposes it only from feature level 3 on.
 #[derive(Clone, Copy, Debug)]
 pub struct HashState {
-    /// True if it only says that such a command is about to follow.
+    /// True if this command only announces an upcoming `HashState`, so that replicas can save their state beforehand.
     pub is_announcement: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Commands that decide about failed or delivered messages: resolve, cancel, redrive, discard and resend.
 //!
-//! The state may change while an operator looks at it, so several of them name the turn or generation that was seen.
+//! The state may change between an operator's query and the decision, so several commands carry the turn or generation
+//! that the operator saw.
 
 use super::Header;
 use crate::ids::{
@@ -12,47 +13,51 @@ use crate::mutation::Record;
 use bytes::Bytes;
 use std::fmt;
 
-/// Decides about a failed message before it is released, or about what a destination's receiver refused.
+/// Decides what happens to an unreleased message that has failed, or to a message that a destination's receiver has
+/// refused.
 #[derive(Clone, Debug)]
 pub struct Resolve {
     /// The interface.
     pub interface: InterfaceId,
     /// The message.
     pub sequence: Sequence,
-    /// The destination that holds it as its checkpoint + 1; `None` for a message that failed in a stage.
+    /// The destination whose head (checkpoint + 1) is the message; `None` for a message that failed in a stage.
     pub destination: Option<DestinationNumber>,
-    /// The turn of the message, or of the destination, that the operator saw: of two decisions only the first counts.
-    /// `None` to decide in any case.
+    /// The turn of the message or destination that the operator saw. The command is refused if the turn has changed, so
+    /// only the first of two concurrent decisions counts. `None` skips this check.
     pub turn: Option<Turn>,
     /// The decision.
     pub decision: Decision,
-    /// Set by the leader if a relay may be writing the message, which then counts as sent. Since feature level 9.
+    /// True if the leader knows that a relay may be writing the message to the receiver right now. The message then
+    /// counts as sent. Since feature level 9.
     pub is_in_flight: bool,
 }
 
-/// What becomes of a failed message.
+/// A decision about a failed message.
 #[derive(Clone, Debug)]
 pub enum Decision {
-    /// It is tried again.
+    /// Tries the message again.
     Retry,
-    /// It is given up.
+    /// Gives the message up, so that later messages can proceed.
     Skip,
-    /// It is tried again with other contents.
+    /// Replaces the message's contents and tries again.
     Edit(Edit),
-    /// The time for which it was held is over. Proposed by the leader.
+    /// Skips the message because its timed failure hold has expired. Proposed by the leader.
     TimeUp,
-    /// It waits for the circuit breaker, but is bad, as the interface's other messages may be. Since feature level 8.
+    /// Exempts a message that waits for the circuit breaker, and the interface's other current messages, from the
+    /// breaker: the operator believes that the messages are at fault, not the dependency. Since feature level 8.
     BypassBreaker,
 }
 
-/// New contents of a message, in the place of all that it had.
+/// New contents for a message, which replace its payload and all its headers.
 #[derive(Clone)]
 pub struct Edit {
     /// The payload.
     pub payload: Bytes,
     /// The headers.
     pub headers: Vec<Header>,
-    /// True if these are the message's original, which begins again at the first stage. Since feature level 5.
+    /// True if these contents are the message's original, in which case processing restarts at the first stage. Since
+    /// feature level 5.
     pub is_original: bool,
 }
 
@@ -62,62 +67,67 @@ impl fmt::Debug for Edit {
     }
 }
 
-/// Stops a message that is not released, or is parked, or, for one destination, not acknowledged yet.
+/// Cancels a message that is unreleased or parked, or cancels an unacknowledged delivery to one destination.
 #[derive(Clone, Debug)]
 pub struct Cancel {
     /// The interface.
     pub interface: InterfaceId,
     /// The message.
     pub sequence: Sequence,
-    /// The only destination that is not to get it; `None` for all, before its release.
+    /// The one destination for which the message is canceled. `None` cancels the message for all destinations, before
+    /// its release.
     pub destination: Option<DestinationNumber>,
-    /// Set by the leader if a relay may be writing the message, which then counts as sent. Since feature level 9.
+    /// True if the leader knows that a relay may be writing the message to the receiver right now. The message then
+    /// counts as sent. Since feature level 9.
     pub is_in_flight: bool,
 }
 
-/// Ends the hold of a key: its messages come again, in order, as one block at the tail.
+/// Ends a key hold. The held messages are appended at the tail again, consecutively and in their original order.
 #[derive(Clone, Debug)]
 pub struct ResolveKey {
     /// The interface.
     pub interface: InterfaceId,
     /// The key.
     pub key: MessageKey,
-    /// Number of the hold that the operator saw.
+    /// The generation of the key hold that the operator saw. The command is refused if the current hold has another
+    /// generation.
     pub generation: u64,
-    /// What becomes of the message that failed.
+    /// The decision about the failed message that caused the key hold.
     pub decision: Decision,
     /// The destination for which the key is held; `None` for a failure in a stage.
     pub destination: Option<DestinationNumber>,
 }
 
-/// Resolves a dead letter without delivering it.
+/// Deletes a dead letter without delivering it.
 #[derive(Clone, Debug)]
 pub struct DiscardDeadLetter {
     /// The interface.
     pub interface: InterfaceId,
     /// The dead letter.
     pub key: DeadLetterKey,
-    /// The turn of the unreleased message that the operator saw; `None` to decide in any case.
+    /// The turn of the unreleased message that the operator saw. The command is refused if the turn has changed. `None`
+    /// skips this check.
     pub turn: Option<Turn>,
 }
 
-/// Puts a dead letter back to work.
+/// Redrives a dead letter: in place if the message is unreleased, and otherwise as a copy at the tail.
 #[derive(Clone, Debug)]
 pub struct RedriveDeadLetter {
     /// The interface.
     pub interface: InterfaceId,
     /// The dead letter.
     pub key: DeadLetterKey,
-    /// Refuses the redrive if the message would enter at the tail.
+    /// If true, the redrive is refused unless the message can keep its sequence instead of moving to the tail.
     pub in_place_only: bool,
-    /// Its new contents; `None` to leave them as they are.
+    /// New contents for the message; `None` keeps the current contents.
     pub edit: Option<Edit>,
-    /// The turn of the unreleased message that the operator saw; `None` to decide in any case.
+    /// The turn of the unreleased message that the operator saw. The command is refused if the turn has changed. `None`
+    /// skips this check.
     pub turn: Option<Turn>,
 }
 
-/// Puts several dead letters back to work: in place where they are not released, the others as one block at the tail, in
-/// order of origin.
+/// Redrives several dead letters. Unreleased messages keep their sequences. The others are appended at the tail
+/// consecutively, in order of origin.
 #[derive(Clone, Debug)]
 pub struct RedriveDeadLetters {
     /// The interface.
@@ -126,7 +136,7 @@ pub struct RedriveDeadLetters {
     pub keys: Vec<DeadLetterKey>,
 }
 
-/// Resolves several dead letters without delivering them.
+/// Deletes several dead letters without delivering them.
 #[derive(Clone, Debug)]
 pub struct DiscardDeadLetters {
     /// The interface.
@@ -135,53 +145,56 @@ pub struct DiscardDeadLetters {
     pub keys: Vec<DeadLetterKey>,
 }
 
-/// Sends delivered messages to one destination again, as one block at the tail.
+/// Appends copies of delivered messages at the tail, consecutively, to send them to one destination again.
 #[derive(Clone, Debug)]
 pub struct Resend {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// The messages, in order, as their records have them.
+    /// The messages to resend, in order, with the data that the leader has read from their records.
     pub messages: Vec<ResendMessage>,
 }
 
-/// Sends the originals of finished messages through the stages again, as one block at the tail.
+/// Sends the originals of finished messages through the stages again, as consecutive copies at the tail.
 #[derive(Clone, Debug)]
 pub struct Reprocess {
     /// The interface.
     pub interface: InterfaceId,
-    /// The only destinations that may get them.
+    /// The only destinations that may get the copies.
     pub destinations: DestinationSet,
-    /// The messages with their originals, which the leader has read: apply reads no bodies.
+    /// Each message with its original contents. The leader supplies the contents because apply cannot read payloads or
+    /// headers.
     pub messages: Vec<(ResendMessage, Edit)>,
 }
 
-/// What the record of a delivered message says that is needed to send it again: apply reads no records.
+/// The data that apply needs to copy a delivered message. The leader reads this data from the message's record, because
+/// apply cannot read records.
 #[derive(Clone, Debug)]
 pub struct ResendMessage {
-    /// Its sequence.
+    /// The sequence of the message to copy.
     pub sequence: Sequence,
-    /// Its id.
+    /// The message's id.
     pub message_id: MessageId,
-    /// Hash of its ingested bytes.
+    /// The hash of the payload and headers as they were ingested.
     pub digest: Digest,
-    /// Time of its ingest.
+    /// The time at which the message was ingested.
     pub accepted_at: WallTime,
-    /// Its payload and headers.
+    /// Identifies the message's payload and headers in the store.
     pub body: BodyId,
-    /// Length of its payload in bytes.
+    /// The length of the payload in bytes.
     pub payload_bytes: u32,
-    /// Bit set of its header rows.
+    /// A bit set of the stored header rows: bit 0 for the ingested headers, and bit n for the headers that the n-th
+    /// stage set.
     pub header_rows: u64,
-    /// Its key.
+    /// The message's key, if any.
     pub key: Option<MessageKey>,
-    /// What it passes on to a copy.
+    /// The history of the message's key and edits, which the copy inherits.
     pub lineage: Option<Box<crate::Lineage>>,
 }
 
 impl ResendMessage {
-    /// What the slot of an unfinished message says.
+    /// Describes an unfinished message, taking the data from its slot.
     #[must_use]
     pub fn of_slot(sequence: Sequence, slot: &Slot) -> Self {
         Self {
@@ -200,7 +213,7 @@ impl ResendMessage {
         }
     }
 
-    /// What the record of a finished message says.
+    /// Describes a finished message, taking the data from its stored record.
     #[must_use]
     pub fn of(sequence: Sequence, record: &Record) -> Self {
         Self {

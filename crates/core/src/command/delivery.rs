@@ -1,6 +1,7 @@
 //! Commands about a destination: grants, answers of consumers, and decisions about its deliveries.
 //!
-//! They can arrive late, so answers name the epoch of their grant, and decisions the destination's turn.
+//! These commands can be stale on arrival, so an answer carries the epoch of its grant, and a decision carries the
+//! destination's turn.
 
 use crate::ids::{ConsumerId, DestinationNumber, Epoch, Incarnation, InterfaceId, Sequence, Turn};
 use crate::interface::{Holder, ReplyKey};
@@ -8,51 +9,53 @@ use crate::prefix::PrefixKey;
 use bytes::Bytes;
 use std::fmt;
 
-/// Makes a consumer the holder of an (interface, destination), under a new epoch.
+/// Gives a consumer the grant for one destination of an interface, under a new epoch.
 #[derive(Clone, Debug)]
 pub struct Grant {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// The new holder.
+    /// The consumer that gets the grant.
     pub consumer: ConsumerId,
-    /// Its name, for people.
+    /// The consumer's human-readable name.
     pub name: String,
-    /// The last position that the receiver has stored, which counts as an acknowledgement.
+    /// The last position that the receiver has stored, if any. The position counts as an acknowledgment.
     pub position: Option<(Incarnation, Sequence)>,
     /// The consumer's name for its receiver; empty for none. Since feature level 8.
     pub receiver: String,
-    /// The receiver stores the position of every message that it acknowledges. Since feature level 8.
+    /// True if the receiver stores the position of every message that it acknowledges. Since feature level 8.
     pub stores_positions: bool,
 }
 
-/// Ends a grant: the consumer left, or was silent for too long.
+/// Ends a grant because the consumer has left or timed out.
 #[derive(Clone, Debug)]
 pub struct GrantEnd {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// The grant's epoch; a later grant stays.
+    /// The epoch of the grant to end. If the destination has a later epoch by now, the command changes nothing.
     pub epoch: Epoch,
-    /// The head, if the consumer vanished after it may have been sent.
+    /// The sequence of the destination's head, if that message may have been in flight when the consumer disappeared.
     pub lost: Option<Sequence>,
-    /// True if `lost` is marked as a possible repeat, but no loss is counted. From feature level 3 on, the leader sets
-    /// this if the consumer lost its access, or if the head was not sent under this epoch.
+    /// True if the message `lost` is only marked as a possible repeat, without counting a loss. From feature level 3
+    /// on, the leader sets this if the consumer's access ended, or if the head was not sent under this epoch.
     pub excused: bool,
 }
 
-/// Gives a prefix to a consumer, or ends its ownership. Since feature level 8.
+/// Makes a consumer the owner of one destination of all interfaces under a name prefix, or ends that ownership. Since
+/// feature level 8.
 #[derive(Clone, Debug)]
 pub struct GrantPrefix {
     /// The prefix and the destination.
     pub key: PrefixKey,
-    /// The owner from now on.
+    /// The new owner; `None` ends the current ownership.
     pub owner: Option<Holder>,
 }
 
-/// A receiver's position, presented apart from a grant or a delivery. Since feature level 8.
+/// Reports a receiver's stored position outside of a grant or a delivery, so that apply can detect a receiver that is
+/// behind or ahead. Since feature level 8.
 #[derive(Clone, Copy, Debug)]
 pub struct PresentPosition {
     /// The interface.
@@ -63,7 +66,8 @@ pub struct PresentPosition {
     pub incarnation: Incarnation,
     /// The position's sequence.
     pub sequence: Sequence,
-    /// The epoch and the last acknowledged message when the holder was asked. Only with these does a low position prove a gap.
+    /// The destination's epoch and last acknowledged sequence at the time when the leader asked the grant holder for
+    /// the position. A low position proves that the receiver has lost messages only if both values are still current.
     pub read_under: Option<(Epoch, Sequence)>,
 }
 
@@ -76,13 +80,15 @@ pub struct Answer {
     pub destination: DestinationNumber,
     /// The epoch under which the delivery was sent.
     pub epoch: Epoch,
-    /// For an ack, the last sequence acknowledged; otherwise checkpoint + 1.
+    /// For an acknowledgment, the last sequence acknowledged. For any other answer, the destination's head
+    /// (checkpoint + 1).
     pub sequence: Sequence,
     /// The answer itself.
     pub kind: AnswerKind,
-    /// The receiver's reply to this very sequence, unless it was a plain acceptance. Since feature level 5.
+    /// The receiver's reply to the message `sequence`; `None` for a plain acceptance. Since feature level 5.
     pub reply: Option<Box<ReceiverReply>>,
-    /// The last applied log index when the try began; 0 if that is unknown. Since feature level 8.
+    /// The last applied log index when the delivery attempt began, or 0 if unknown. The circuit breaker uses the index
+    /// to order attempts. Since feature level 8.
     pub began_index: u64,
 }
 
@@ -91,20 +97,20 @@ pub struct Answer {
 pub struct ReceiverReply {
     /// The reply's code.
     pub code: String,
-    /// The reply, cut at [`REPLY_BYTES_MAX`](crate::limits::REPLY_BYTES_MAX).
+    /// The reply, truncated to [`REPLY_BYTES_MAX`](crate::limits::REPLY_BYTES_MAX).
     pub body: Bytes,
-    /// Length of the reply, if `body` is cut.
+    /// The full length of the reply in bytes, if `body` is truncated.
     pub body_bytes: u32,
-    /// True if the receiver did not reply, and the consumer has decided.
+    /// True if the receiver did not reply, so the consumer chose the answer itself.
     pub is_absent: bool,
-    /// True if the receiver replies only to errors, so that the absence of a reply is its way to accept.
+    /// True if the receiver replies only to errors, so that the absence of a reply means acceptance.
     pub is_implied: bool,
-    /// True if the reply belongs to the previous attempt, and the message was not sent again.
+    /// True if this reply arrived late and answers the previous attempt, so the message was not sent again.
     pub is_late: bool,
 }
 
 impl fmt::Debug for ReceiverReply {
-    // The body is contents.
+    // Prints only the body's length, because a reply may contain patient data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ReceiverReply({} {} bytes)", self.code, self.body.len())
     }
@@ -113,16 +119,16 @@ impl fmt::Debug for ReceiverReply {
 /// The kinds of answers.
 #[derive(Clone, Debug)]
 pub enum AnswerKind {
-    /// Everything through the sequence is done.
+    /// Acknowledges every delivery up to and including the answer's sequence.
     Ack,
-    /// The receiver answered that it can't now; counts as an attempt.
+    /// The receiver reported a transient failure. This answer counts as an attempt.
     Retry {
-        /// The pause, in milliseconds.
+        /// The delay before the message is sent again, in milliseconds.
         after_ms: u64,
         /// The reason.
         reason: String,
     },
-    /// The receiver will never take it.
+    /// The receiver has permanently rejected the message.
     Reject {
         /// The reason.
         reason: String,
@@ -134,44 +140,48 @@ pub enum AnswerKind {
         /// The position's sequence.
         stored: Sequence,
     },
-    /// The receiver can't be reached; counts no attempt.
+    /// The receiver is unreachable. This answer does not count as an attempt.
     Unavailable {
-        /// The pause, in milliseconds, or [`HOLD_MS`](crate::limits::HOLD_MS).
+        /// The delay before the next try in milliseconds, or [`HOLD_MS`](crate::limits::HOLD_MS) to wait for an
+        /// operator.
         after_ms: u64,
-        /// True if it may have reached the receiver: sending it again is then counted as a repeat.
+        /// True if the message may have reached the receiver, in which case the next send counts as a repeat.
         sent: bool,
         /// The reason.
         reason: String,
     },
 }
 
-/// Gives up checkpoint + 1 for one destination, as an operator decided. It becomes a dead letter, as after a reject.
+/// Skips a destination's head at an operator's request. The message becomes a dead letter for that destination, as
+/// after a `reject`.
 #[derive(Clone, Debug)]
 pub struct SkipDelivery {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// Checkpoint + 1.
+    /// The message to skip, which must be the destination's head (checkpoint + 1).
     pub sequence: Sequence,
     /// The destination's turn that the operator saw: if another answer or decision came first, nothing changes.
     pub turn: Turn,
-    /// Set by the leader if a relay may be writing the message, which then counts as sent. Since feature level 9.
+    /// True if the leader knows that a relay may be writing the message to the receiver right now. The message then
+    /// counts as sent. Since feature level 9.
     pub is_in_flight: bool,
 }
 
-/// Ends a destination's pause, as an operator decided.
+/// Resumes delivery to a suspended or held destination at an operator's request.
 #[derive(Clone, Debug)]
 pub struct ResumeDelivery {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// The destination's turn that the operator saw; `None` to end the pause in any case.
+    /// The destination's turn that the operator saw. The command is refused if the turn has changed. `None` skips this
+    /// check.
     pub turn: Option<Turn>,
 }
 
-/// Keeps a receiver's reply about a message whose delivery is already settled.
+/// Records a receiver's late reply to a message that the destination's checkpoint has already passed.
 #[derive(Clone)]
 pub struct NoteDelivery {
     /// The interface.
@@ -180,22 +190,23 @@ pub struct NoteDelivery {
     pub destination: DestinationNumber,
     /// The message's sequence, at or below the destination's checkpoint.
     pub sequence: Sequence,
-    /// The epoch under which it was delivered.
+    /// The epoch under which the message was delivered.
     pub epoch: Epoch,
     /// Code of the receiver's reply.
     pub code: String,
     /// Text of the reply.
     pub text: String,
-    /// True if the reply rejects the message. Since feature level 5, like the next one.
+    /// True if the reply rejects the message. Since feature level 5.
     pub is_rejection: bool,
-    /// The whole reply.
+    /// The receiver's full reply. Since feature level 5.
     pub reply: Option<Box<ReceiverReply>>,
-    /// The origin of a rejected message, if the leader has looked it up: apply cannot read records. Since feature level 7.
+    /// The origin of a rejected message, if the leader has looked it up. Apply cannot read the origin from the stored
+    /// record. Since feature level 7.
     pub origin: Option<Sequence>,
 }
 
 impl fmt::Debug for NoteDelivery {
-    // A receiver's words are not for logs.
+    // Omits the reply's text, which may contain patient data and must stay out of logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -205,27 +216,27 @@ impl fmt::Debug for NoteDelivery {
     }
 }
 
-/// Counts a receiver's rejection that matches no message.
+/// Counts a rejection from a receiver that could not be matched to any delivered message.
 #[derive(Clone, Debug)]
 pub struct CountUnmatched {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// Chosen by the consumer, so that a repeated report counts once.
+    /// An id that the consumer chose for this rejection, so that a repeated report is counted only once.
     pub id: u64,
     /// Code and text of the reply.
     pub reason: String,
 }
 
-/// Records that an operator has dealt with unmatched rejections.
+/// Records that an operator has dealt with a receiver's rejections that matched no delivered message.
 #[derive(Clone, Debug)]
 pub struct DismissUnmatched {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// The number that the operator saw. Those that came since stay open.
+    /// The number of unmatched rejections that the operator saw. Rejections that have arrived since then stay open.
     pub count: u64,
 }
 
@@ -236,34 +247,36 @@ pub struct DismissRejections {
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// The rejected messages; empty for all.
+    /// The sequences whose late rejections are dismissed; empty to dismiss all.
     pub sequences: Vec<Sequence>,
 }
 
-/// Records that the listed final rejections of some messages need no repair. Since feature level 9.
+/// Takes final rejections off the list that is shown to operators, because the messages need no repair. Since feature
+/// level 9.
 #[derive(Clone, Debug)]
 pub struct DismissFinalRejections {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination that rejected the messages, or `None` for the stages.
     pub destination: Option<DestinationNumber>,
-    /// The rejected messages. Those that are not listed are ignored.
+    /// The sequences of the rejected messages. Sequences that are not on the operators' list are ignored.
     pub sequences: Vec<Sequence>,
 }
 
-/// Changes what a destination awaits from its receiver.
+/// Updates a destination's list of delivered messages for which a later reply from the receiver is expected.
 #[derive(Clone, Debug)]
 pub struct TrackReplies {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// An epoch that is not older than the delivery of the named messages.
+    /// An epoch at least as recent as the delivery of the named messages. Apply refuses an epoch from before a restore,
+    /// because a sequence may now belong to another message.
     pub epoch: Epoch,
-    /// A message that was acknowledged in the same entry, what identifies its reply, and the milliseconds after which that
-    /// is overdue; 0 if it is optional.
+    /// A message that was acknowledged in the same log entry and now awaits a reply, as (sequence, key for matching the
+    /// reply, milliseconds until the reply is overdue). A time of 0 means that the reply is optional.
     pub awaited: Option<(Sequence, ReplyKey, u32)>,
-    /// All other changes.
+    /// The changes to the messages that already await replies, and to what is known about the receiver.
     pub changes: ReplyChanges,
 }
 
@@ -272,28 +285,32 @@ pub struct TrackReplies {
 pub struct ReplyChanges {
     /// Messages whose replies are no longer awaited.
     pub closed: Vec<Sequence>,
-    /// Messages that a reply may have meant.
+    /// Messages that an ambiguous reply may have referred to.
     pub doubtful: Vec<Sequence>,
-    /// The new value, if there is one.
+    /// Whether the receiver also replies to messages that request no reply; `None` leaves the stored value unchanged.
     pub answers_unasked: Option<bool>,
-    /// The new value, if there is one.
+    /// Whether the receiver commits first and sends its application reply later; `None` leaves the stored value
+    /// unchanged.
     pub replies_later: Option<bool>,
-    /// The replies that are owed through this sequence are overdue from now on.
+    /// The consumer has stopped waiting for the replies up to this sequence, so the owed ones count as overdue from now
+    /// on.
     pub abandoned_through: Sequence,
-    /// The default below feature level 8.
+    /// The changes that need feature level 8. Below that level, this field has its default value.
     pub extension: ReplyChangesExtension,
 }
 
-/// What feature level 8 has added to [`ReplyChanges`].
+/// The fields that feature level 8 added to [`ReplyChanges`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplyChangesExtension {
-    /// The receiver that has the habits, if the consumer names it.
+    /// The consumer's hash of the receiver to which the reply habits apply, if the consumer identifies that receiver.
     pub receiver_hash: Option<u64>,
-    /// The new values, where there are any.
+    /// Updates to the receiver's reply habits. A field that is `None` leaves the stored value unchanged.
     pub habits: crate::Habits<Option<bool>>,
-    /// Time after the closed replies for which those to later messages are not overdue.
+    /// A grace period in milliseconds. The replies just closed show that the receiver is making progress, so replies to
+    /// later messages do not become overdue within this time.
     pub next_within_ms: u32,
-    /// A message whose reply is overdue at once, or zero.
+    /// A message that was taken as delivered without the expected reply, which is therefore overdue immediately; 0 for
+    /// none.
     pub missing: Sequence,
 }
 

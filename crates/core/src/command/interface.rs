@@ -9,13 +9,14 @@ use crate::ids::{InterfaceId, Sequence};
 /// Creates an interface.
 #[derive(Clone, Debug)]
 pub struct CreateInterface {
-    /// The interface's id, drawn by the leader.
+    /// The interface's id, which the leader generates at random.
     pub interface: InterfaceId,
-    /// Its name, which must be unique.
+    /// The interface's name, which must be unique in the cluster.
     pub name: String,
-    /// Valid, with defaults filled in: other defaults in a later version must not change the meaning of an old entry.
+    /// The validated configuration. Defaults are already filled in, so that different defaults in a later version
+    /// cannot change the meaning of an old entry.
     pub config: InterfaceConfig,
-    /// Its holds and its first sequence. Anything but the default needs feature level 4.
+    /// The interface's initial holds and first sequence. Any value but the default needs feature level 4 or higher.
     pub start: InterfaceStart,
 }
 
@@ -26,26 +27,26 @@ pub struct UpdateInterface {
     pub interface: InterfaceId,
     /// The configuration version that the change is based on.
     pub config_version: u64,
-    /// Valid, defaults filled in.
+    /// The new configuration, validated and with its defaults filled in.
     pub config: InterfaceConfig,
-    /// Allows a change by which a held message is released.
+    /// Whether to accept a change that would end a failure hold and so release the held message.
     pub release_held: bool,
-    /// Allows removing destinations with their backlog and their dead letters.
+    /// Whether destinations may be removed although they have a backlog or dead letters, which are then discarded.
     pub discard: bool,
-    /// Allows changing the stages while there are messages or dead letters. Since feature level 6.
+    /// Whether the stages may be changed while the interface has messages or dead letters. Since feature level 6.
     pub live: bool,
 }
 
-/// Deletes an interface. Its name is free afterwards.
+/// Deletes an interface, after which the name can be reused.
 #[derive(Clone, Debug)]
 pub struct DeleteInterface {
     /// The interface.
     pub interface: InterfaceId,
-    /// Deletes it with all messages and dead letters that it still has.
+    /// If true, the interface is deleted even if it still has messages or dead letters.
     pub discard: bool,
 }
 
-/// Drops the records of finished messages whose retention is over. Proposed by the leader.
+/// Deletes the records of finished messages whose retention period has expired. Proposed by the leader.
 #[derive(Clone, Debug)]
 pub struct ForgetFinished {
     /// The interface.
@@ -54,7 +55,7 @@ pub struct ForgetFinished {
     pub through: Sequence,
 }
 
-/// Quarantines an interface with a broken invariant that a node found when it loaded its state. Proposed by the leader.
+/// Quarantines an interface because a node found a broken invariant while loading the state. Proposed by the leader.
 #[derive(Clone, Debug)]
 pub struct QuarantineInterface {
     /// The interface.
@@ -70,7 +71,8 @@ pub struct LiftQuarantine {
     pub interface: InterfaceId,
 }
 
-/// Goes on with work for which an earlier entry had no steps left. Proposed by the leader.
+/// Continues work, such as releasing or finishing messages, that exceeded the step budget of an earlier log entry.
+/// Proposed by the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Continue {
     /// The interface.

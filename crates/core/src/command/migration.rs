@@ -1,20 +1,23 @@
 //! Commands that move an interface between Ordo and another system. All of them need feature level 4.
 //!
-//! Each names the state that it wants, so a repeat changes nothing.
+//! Each command names the desired state, so the commands are idempotent.
 
 use crate::ids::{DestinationNumber, InterfaceId, Sequence, Turn};
 use crate::level::FeatureLevel;
 
-/// How a new interface starts. It is not part of the configuration, so no update repeats or resets it.
+/// The initial state of a new interface. These options are separate from the configuration, so that no later update
+/// repeats or resets them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InterfaceStart {
-    /// Every destination starts with an operator hold.
+    /// True if every destination starts with an operator hold.
     pub held: bool,
-    /// The sequence of its first message, from 1 to [`FIRST_SEQUENCE_MAX`](crate::limits::FIRST_SEQUENCE_MAX).
+    /// The sequence of the interface's first message, from 1 to
+    /// [`FIRST_SEQUENCE_MAX`](crate::limits::FIRST_SEQUENCE_MAX).
     pub first_sequence: Sequence,
-    /// It accepts nothing until [`SetFirstSequence`]. Since feature level 5.
+    /// True if the interface accepts nothing until [`SetFirstSequence`] is applied. Since feature level 5.
     pub first_sequence_pending: bool,
-    /// Each destination starts with the operator holds that it has on this interface. Since feature level 8.
+    /// A template interface. Each new destination starts with the operator holds of the template's destination of the
+    /// same name. Since feature level 8.
     pub held_like: Option<InterfaceId>,
 }
 
@@ -30,7 +33,8 @@ impl Default for InterfaceStart {
 }
 
 impl InterfaceStart {
-    /// As [`InterfaceConfig::needed_levels`](crate::InterfaceConfig::needed_levels).
+    /// Returns the feature level and name of each option in use that needs a level above 2, like
+    /// [`InterfaceConfig::needed_levels`](crate::InterfaceConfig::needed_levels).
     pub fn needed_levels(&self) -> impl Iterator<Item = (FeatureLevel, &'static str)> + use<> {
         FeatureLevel::needed_by([
             (4, "creating an interface held", self.held),
@@ -44,8 +48,8 @@ impl InterfaceStart {
     }
 }
 
-/// Puts an operator hold on destinations. One that has a hold for this reason, or any below feature level 5, stays as
-/// it is.
+/// Puts an operator hold on one or all destinations. A destination that already has a hold with this reason is left
+/// unchanged. Below feature level 5, so is a destination with any operator hold.
 #[derive(Clone, Debug)]
 pub struct HoldDelivery {
     /// The interface.
@@ -56,16 +60,17 @@ pub struct HoldDelivery {
     pub reason: String,
 }
 
-/// Ends operator holds, and no other hold or pause.
+/// Ends operator holds. Other kinds of hold and pauses are not affected.
 #[derive(Clone, Debug)]
 pub struct EndDeliveryHold {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination; `None` for all.
     pub destination: Option<DestinationNumber>,
-    /// With a destination: the turn that the operator saw. `None` ends the hold in any case.
+    /// The turn of `destination` that the operator saw. The command is refused if the turn has changed. `None` skips
+    /// this check.
     pub turn: Option<Turn>,
-    /// The reason of the only hold to end; `None` for all. Since feature level 5.
+    /// Only the hold with this reason ends; `None` ends all operator holds. Since feature level 5.
     pub reason: Option<String>,
 }
 
@@ -74,7 +79,7 @@ pub struct EndDeliveryHold {
 pub struct SetFirstSequence {
     /// The interface.
     pub interface: InterfaceId,
-    /// From 1 to [`FIRST_SEQUENCE_MAX`](crate::limits::FIRST_SEQUENCE_MAX).
+    /// The sequence for the first message, from 1 to [`FIRST_SEQUENCE_MAX`](crate::limits::FIRST_SEQUENCE_MAX).
     pub first_sequence: Sequence,
 }
 
@@ -83,6 +88,7 @@ pub struct SetFirstSequence {
 pub struct SetForwarding {
     /// The interface.
     pub interface: InterfaceId,
-    /// True needs an interface that is draining and drained. False ends the draining and holds every destination.
+    /// True switches the interface back, which requires it to be draining and fully drained. False switches it over to
+    /// Ordo, which ends the draining and puts an operator hold on every destination.
     pub forwarding: bool,
 }

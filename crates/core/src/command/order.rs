@@ -1,6 +1,6 @@
-//! Commands about orders that come in parts.
+//! Commands for multipart orders, which a producer builds over several calls.
 //!
-//! A producer repeats a call whose outcome it does not know, so a repeated command changes nothing.
+//! A producer repeats a call whose outcome is unknown, so these commands are idempotent.
 
 use super::Header;
 use crate::ids::{Digest, InterfaceId, MessageId, MessageKey};
@@ -8,22 +8,23 @@ use crate::stored_ids::Lookup;
 use bytes::Bytes;
 use std::fmt;
 
-/// Begins an order that comes in parts.
+/// Opens a multipart order.
 #[derive(Clone, Debug)]
 pub struct BeginOrder {
     /// The interface.
     pub interface: InterfaceId,
-    /// The order's id, which its message will have.
+    /// The order's id, which becomes the message id when the order is finished.
     pub order: MessageId,
-    /// Time that its producer has to finish it, in milliseconds.
+    /// The time within which the producer must finish the order, in milliseconds.
     pub ttl_ms: u64,
-    /// What it shares with other messages of one patient or order.
+    /// The key of the resulting message, such as a patient id.
     pub key: Option<MessageKey>,
-    /// Opens the order even if it is finished, so that a repeat can be compared as a whole. Since feature level 7.
+    /// Whether to reopen an order that is already finished, so that the repeated order can be compared as a whole with
+    /// the first. Since feature level 7.
     pub reopens: bool,
 }
 
-/// Adds items to an order.
+/// Adds items to an open multipart order.
 #[derive(Clone, Debug)]
 pub struct AddItems {
     /// The interface.
@@ -34,12 +35,12 @@ pub struct AddItems {
     pub items: Vec<NewItem>,
 }
 
-/// An item as it comes.
+/// An item that a producer adds to a multipart order.
 #[derive(Clone)]
 pub struct NewItem {
-    /// The producer's key for it: one that comes again with the same payload changes nothing.
+    /// The producer's key for the item. Adding the same key with the same payload again changes nothing.
     pub key: String,
-    /// Hash of its payload.
+    /// The hash of the item's payload.
     pub digest: Digest,
     /// The payload.
     pub payload: Bytes,
@@ -51,26 +52,28 @@ impl fmt::Debug for NewItem {
     }
 }
 
-/// Makes an order one message, with a sequence.
+/// Turns a multipart order into one message, which gets the next sequence.
 #[derive(Clone)]
 pub struct FinishOrder {
     /// The interface.
     pub interface: InterfaceId,
     /// The order.
     pub order: MessageId,
-    /// Number of the items that the payload has: others may have come since the leader read them.
+    /// The number of items that the leader assembled into `payload`. Apply refuses the command if more items have
+    /// arrived since.
     pub items: u64,
     /// Hash of payload and headers.
     pub digest: Digest,
-    /// All items in one payload.
+    /// The message's payload, which the leader has assembled from all items.
     pub payload: Bytes,
     /// The message's headers.
     pub headers: Vec<Header>,
-    /// True if an operator finishes an order whose time was over.
+    /// True if an operator, not the producer, finishes the order. Only an operator may finish an expired order.
     pub by_hand: bool,
-    /// What the leader compares later calls about this order with. Apply stores it without reading it.
+    /// A summary of the order's contents, against which the leader checks later calls about the same order. Apply
+    /// stores these bytes without interpreting them.
     pub fingerprint: Bytes,
-    /// What the store knows of an order with this id and these contents.
+    /// The result of the leader's lookup of this id and these contents among the ids stored on disk.
     pub lookup: Lookup,
 }
 
@@ -80,18 +83,18 @@ impl fmt::Debug for FinishOrder {
     }
 }
 
-/// Deletes an order with its items.
+/// Deletes an unfinished multipart order with its items.
 #[derive(Clone, Debug)]
 pub struct AbandonOrder {
     /// The interface.
     pub interface: InterfaceId,
     /// The order.
     pub order: MessageId,
-    /// True if an operator discards an order whose time was over.
+    /// True if an operator, not the producer, abandons the order. Only an operator may abandon an expired order.
     pub by_hand: bool,
 }
 
-/// Ends the time in which a producer may finish an order. Proposed by the leader.
+/// Marks a multipart order as expired because its producer did not finish it in time. Proposed by the leader.
 #[derive(Clone, Debug)]
 pub struct ExpireOrder {
     /// The interface.

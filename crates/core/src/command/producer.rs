@@ -1,7 +1,6 @@
-//! Commands of producers: ingests and their numbering.
+//! Commands for ingest: new messages, the numbers that producers give them, and their stored ids.
 //!
-//! `Ingest` has a hand-written `Debug`, because payloads, headers and keys are patients' data and must stay out of
-//! logs.
+//! `Ingest` has a hand-written `Debug`, because payloads, headers and keys are patient data and must stay out of logs.
 
 use super::Header;
 use crate::ids::{Digest, InterfaceId, MessageId, MessageKey, ProducerSession, Sequence};
@@ -9,32 +8,33 @@ use crate::stored_ids::{Lookup, StoredId};
 use bytes::Bytes;
 use std::fmt;
 
-/// Gives a message the next sequence of its interface.
+/// Appends a producer's message to an interface, under the next sequence.
 #[derive(Clone)]
 pub struct Ingest {
-    /// Its interface.
+    /// The interface.
     pub interface: InterfaceId,
-    /// The producer's id for it.
+    /// The id that the producer chose for the message.
     pub message_id: MessageId,
-    /// Hash of payload and headers as they came.
+    /// The hash of the payload and headers as the producer sent them.
     pub digest: Digest,
-    /// The contents, which Ordo does not interpret.
+    /// The payload, which Ordo does not interpret.
     pub payload: Bytes,
-    /// Headers, within the limits: they are checked before proposing.
+    /// The headers, which the leader has checked against the limits before proposing.
     pub headers: Vec<Header>,
-    /// The producer's name and its own number for the message, if it numbers them.
+    /// The producer's name and the producer's own number for this message; `None` if the producer does not number its
+    /// messages.
     pub numbered: Option<(String, u64)>,
-    /// The producer's session, and the sequence through which it has received the answers to its messages of this
-    /// interface, if it names one.
+    /// The producer's session, and the sequence up to which that session has received its ingest responses on this
+    /// interface; `None` if the producer has no session.
     pub session: Option<(ProducerSession, Sequence)>,
-    /// What it shares with other messages of one patient or order.
+    /// The key that related messages share, such as a patient id.
     pub key: Option<MessageKey>,
-    /// What the store knows of it.
+    /// The result of the leader's lookup of this message among the ids stored on disk.
     pub lookup: Lookup,
 }
 
 impl Ingest {
-    /// The key of its row among the stored ids.
+    /// Returns the key under which the message's id is stored on disk for deduplication.
     #[must_use]
     pub fn stored_id(&self) -> StoredId {
         StoredId::new(self.message_id, self.digest)
@@ -53,36 +53,40 @@ impl fmt::Debug for Ingest {
     }
 }
 
-/// Consumes a producer's number for a message refused for good, so that the refusal leaves no gap.
+/// Consumes a producer's own number for a permanently refused message, so that the refusal leaves no gap in the
+/// producer's numbering.
 #[derive(Clone, Debug)]
 pub struct RefuseIngest {
     /// The interface that the message was meant for.
     pub interface: InterfaceId,
     /// The message's id.
     pub message_id: MessageId,
-    /// The producer's name and number.
+    /// The producer's name and the producer's own number for the refused message.
     pub numbered: (String, u64),
 }
 
-/// Says where a producer's own numbering stands: one that began elsewhere, or starts again.
+/// Sets the last number of a producer that numbers its own messages, for example when the numbering began in another
+/// system or restarts.
 #[derive(Clone, Debug)]
 pub struct SetProducerSequence {
     /// The interface.
     pub interface: InterfaceId,
     /// The producer's name.
     pub producer: String,
-    /// Its last number as it was read, 0 for none: where another came first, nothing changes.
+    /// The producer's last number as the caller read it, or 0 for none. The command is refused if the number has
+    /// changed since (compare-and-set).
     pub from: u64,
-    /// Its last number from now on, [`PRODUCER_SEQUENCE_MAX`](crate::limits::PRODUCER_SEQUENCE_MAX) at most; 0 forgets the
-    /// producer.
+    /// The producer's new last number, at most [`PRODUCER_SEQUENCE_MAX`](crate::limits::PRODUCER_SEQUENCE_MAX). The
+    /// value 0 removes the producer.
     pub to: u64,
 }
 
-/// Removes the rows of ids that the leader has found expired. Since feature level 7.
+/// Deletes expired message ids from the deduplication rows on disk. The leader finds the expired ids. Since feature
+/// level 7.
 #[derive(Clone, Debug)]
 pub struct ForgetIds {
-    /// Their interface.
+    /// The interface.
     pub interface: InterfaceId,
-    /// At most [`IDS_FORGOTTEN_AT_ONCE`](crate::limits::IDS_FORGOTTEN_AT_ONCE).
+    /// The ids to delete, at most [`IDS_FORGOTTEN_AT_ONCE`](crate::limits::IDS_FORGOTTEN_AT_ONCE).
     pub ids: Vec<StoredId>,
 }

@@ -8,31 +8,35 @@ use crate::interface::RepairVerdict;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// Appends copies of messages, withdraws what they replace, and moves later messages behind them. Since feature level 6.
+/// Executes a planned repair, or one part of it: appends copies of messages, withdraws the versions that the copies
+/// replace, and moves later messages behind the copies. Since feature level 6.
 #[derive(Clone, Debug)]
 pub struct RepairMessages {
     /// The interface.
     pub interface: InterfaceId,
-    /// The repair's id. No origin is repaired twice under it.
+    /// The repair's id. No origin is repaired twice under the same id.
     pub id: String,
-    /// The digest of the preview that was confirmed.
+    /// The digest of the preview that the operator confirmed.
     pub preview: String,
-    /// The state on which the plan is based.
+    /// The interface's counters when the leader planned this command. Apply uses them to refuse a stale plan.
     pub basis: RepairBasis,
     /// Which part of the repair this is.
     pub part: RepairPart,
-    /// In order of origin. All changes of one origin are in one command.
+    /// The changes, each with the origin that it affects, sorted by origin. All changes of one origin are in the same
+    /// command.
     pub changes: Vec<(Sequence, RepairChange)>,
-    /// The withdrawn or moved deliveries that may have reached their receivers, which only the leader knows.
+    /// The withdrawn or moved deliveries that may already have reached their receivers. Only the leader knows what was
+    /// sent, so the command carries this set.
     pub possibly_sent: BTreeSet<DeadLetterKey>,
-    /// The destination whose receiver is behind, and gets all that it lacks. Since feature level 7.
+    /// The destination whose receiver is behind, if this repair resends all the messages that the receiver has lost.
+    /// Since feature level 7.
     pub mends: Option<DestinationNumber>,
-    /// The key that its edit sets. Since feature level 7.
+    /// The new message key that the repair's edit sets, if any. Since feature level 7.
     pub key: Option<MessageKey>,
 }
 
 impl RepairMessages {
-    /// The copies that it appends.
+    /// Iterates over the copies that this command appends.
     pub fn copies(&self) -> impl Iterator<Item = &RepairCopy> {
         self.changes.iter().filter_map(|(_, change)| match change {
             RepairChange::Append(copy) => Some(copy),
@@ -40,7 +44,7 @@ impl RepairMessages {
         })
     }
 
-    /// The dead letters that it redrives.
+    /// Iterates over the dead letters that this command redrives.
     pub fn redrives(&self) -> impl Iterator<Item = &RepairRedrive> {
         self.changes.iter().filter_map(|(_, change)| match change {
             RepairChange::Redrive(redrive) => Some(redrive),
@@ -48,7 +52,7 @@ impl RepairMessages {
         })
     }
 
-    /// Its name in the audit trail and in metrics.
+    /// Returns the name of the repair's action for the audit trail and metrics.
     #[must_use]
     pub fn action(&self) -> &'static str {
         match self.copies().find_map(|copy| copy.edit.as_ref()) {
@@ -61,46 +65,50 @@ impl RepairMessages {
     }
 }
 
-/// The counters by which apply notices that a plan is out of date.
+/// The interface counters on which a repair plan is based. Apply compares them with the current values to detect a
+/// stale plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RepairBasis {
     /// The last sequence.
     pub last_sequence: Sequence,
     /// The release watermark.
     pub watermark: Sequence,
-    /// Number of derived ids, which rises with every copy of a message.
+    /// The number of message ids derived so far, which increases with every copy of a message.
     pub derived_ids: u64,
 }
 
-/// A repair is one command, or a beginning followed by several.
+/// The role of a command within its repair. A repair is either one `Whole` command, or `Begin`, any number of `Middle`
+/// commands, and `End`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepairPart {
-    /// All of it. No message may have arrived since the plan.
+    /// The entire repair in one command. The command is refused if any message has arrived since the plan was made.
     Whole,
-    /// Stops releases and deliveries, and stores the encoded request, from which any leader can continue.
+    /// The first command of a multi-command repair. Stops releases and deliveries, and stores the encoded request, so
+    /// that any leader can continue the repair.
     Begin(Bytes),
-    /// More follows.
+    /// An intermediate command, after which more commands follow.
     Middle,
-    /// Lets the interface go on.
+    /// The last command, which lets releases and deliveries resume.
     End {
-        /// Also moves the messages that have arrived since the plan.
+        /// Whether to also move the messages that have arrived since the plan was made behind the repair's copies.
         moves_arrivals: bool,
     },
 }
 
-/// What a repair does about one origin. A [`DeadLetterKey`] names any [waiting copy](crate::WaitingCopy) here.
+/// One change that a repair makes to the versions of one origin. Here a [`DeadLetterKey`] can identify any [undelivered
+/// copy](crate::WaitingCopy), not only a dead letter.
 #[derive(Clone, Debug)]
 pub enum RepairChange {
     /// Appends a new copy.
     Append(RepairCopy),
-    /// Moves a waiting copy to the tail as it is.
+    /// Moves an undelivered message to the tail without changing its contents.
     Move(DeadLetterKey),
-    /// Redrives a dead letter, also one that holds its key. Since feature level 7.
+    /// Redrives a dead letter, even one that has caused a key hold. Since feature level 7.
     Redrive(RepairRedrive),
 }
 
 impl RepairChange {
-    /// The new contents that it brings.
+    /// Returns the new contents that this change gives the message, if any.
     #[must_use]
     pub const fn edit(&self) -> Option<&Edit> {
         match self {
@@ -111,7 +119,7 @@ impl RepairChange {
         }
     }
 
-    /// The waiting copies that become skip markers.
+    /// Iterates over the undelivered messages that this change withdraws, which become skip markers.
     pub fn withdrawn(&self) -> impl Iterator<Item = DeadLetterKey> {
         let (moved, replaced) = match self {
             Self::Move(at) => (Some(*at), &[][..]),
@@ -125,18 +133,20 @@ impl RepairChange {
 /// A copy that a repair appends.
 #[derive(Clone, Debug)]
 pub struct RepairCopy {
-    /// The message that it is made from.
+    /// The message that is copied.
     pub source: ResendMessage,
-    /// Its new contents, if any. Only an original passes the stages. If the source has an edit in its lineage, the
-    /// original is that edit.
+    /// The copy's new contents, if any. The copy passes the stages only if the contents are marked as an original. If
+    /// an operator has edited the source before, that edit counts as the original.
     pub edit: Option<Edit>,
-    /// Its destinations. It also goes to every one that loses a waiting copy.
+    /// The copy's destinations. The copy also goes to every destination for which an undelivered version is withdrawn.
     pub destinations: DestinationSet,
-    /// The waiting copies that it replaces, each with the number of edits that the planner saw.
+    /// The undelivered versions that this copy replaces, each with the edit count that the planner saw.
     pub replaces: Vec<(DeadLetterKey, u16)>,
-    /// The sequences of its origin whose late rejections its delivery ends.
+    /// Earlier versions of the same origin that have open late rejections. Delivering this copy closes those
+    /// rejections.
     pub rejected: Vec<Sequence>,
-    /// True if it was not selected, and is sent again only to stay behind an earlier message.
+    /// True if the operator did not select this message, which is resent only so that it again follows an earlier,
+    /// repaired message.
     pub is_repeat: bool,
 }
 
@@ -145,15 +155,15 @@ pub struct RepairCopy {
 pub struct RepairRedrive {
     /// The dead letter.
     pub at: DeadLetterKey,
-    /// The number of edits that the planner saw.
+    /// The dead letter's edit count when the repair was planned. Apply refuses the repair if the count has changed.
     pub edits: u16,
-    /// True if it is unreleased and keeps its sequence.
+    /// True if the message is unreleased and keeps its sequence.
     pub in_place: bool,
-    /// Its new contents, if any.
+    /// The message's new contents, if any.
     pub edit: Option<Edit>,
 }
 
-/// Changes the state of a repair, and no message. Since feature level 7.
+/// Changes the bookkeeping of a repair without touching any message. Since feature level 7.
 #[derive(Clone, Debug)]
 pub struct ManageRepair {
     /// The interface.
@@ -162,22 +172,25 @@ pub struct ManageRepair {
     pub step: RepairStep,
 }
 
-/// What happens to a repair before or after its copies are appended.
+/// A step in a repair's lifecycle before or after the copies are appended.
 #[derive(Clone, Debug)]
 pub enum RepairStep {
-    /// Stores a confirmed repair, so that anyone can continue it.
+    /// Stores a confirmed repair before it begins, so that any operator can continue it.
     Store {
-        /// Its id.
+        /// The repair's id.
         id: String,
-        /// Its encoded request.
+        /// The encoded repair request.
         request: Bytes,
     },
-    /// Turns the repair with this id back into a stored one, if it has begun but has changed no message yet.
+    /// Turns the repair with this id back into a stored repair that has not begun. This is possible only if the repair
+    /// has not changed any message yet.
     Postpone(String),
-    /// Gives up what is left of the repair with this id.
+    /// Abandons the remainder of the repair with this id.
     Abandon(String),
-    /// Records what the leader has found about this revision of the check.
+    /// Records the leader's verdict on a repair's result. The number is the revision of the check that the verdict is
+    /// for.
     Checked(u64, RepairVerdict),
-    /// Accepts the differences of this revision.
+    /// Accepts the differences between a repair's preview and its result. The number is the revision of the check that
+    /// the operator saw.
     Accept(u64),
 }

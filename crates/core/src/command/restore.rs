@@ -7,51 +7,55 @@ use crate::ids::{DestinationNumber, Incarnation, InterfaceId, Sequence, WallTime
 use crate::shared_history::SharedHistory;
 use uuid::Uuid;
 
-/// Begins a new incarnation: branches and holds every interface, ends all grants, raises all epochs, and writes an audit
-/// row. It visits every interface, so it is applied offline, and not within [`Operate`](super::Operate).
+/// Begins a new incarnation: records a branch point and sets a restore hold on every interface, ends all grants, raises
+/// all epochs, and writes an audit row. The command visits every interface, so it is applied offline and never within
+/// [`Operate`](super::Operate).
 ///
-/// Afterwards the state accepts ingests from any term, but log indexes must go on rising: rows are keyed by them.
+/// Afterward the state accepts ingests from any Raft term. Log indexes must keep increasing, however, because stored
+/// rows are keyed by them.
 #[derive(Clone, Debug)]
 pub struct Restore {
     /// The new incarnation, from [`Incarnation::choose`].
     pub incarnation: Incarnation,
-    /// The id of the cluster that is continued.
+    /// The id of the cluster whose state is restored.
     pub previous_cluster: Uuid,
-    /// The last log entry of that cluster that the state contains.
+    /// The index of the previous cluster's last log entry that the restored state includes.
     pub log_index: u64,
-    /// The wall time of that entry.
+    /// The wall-clock time of the log entry at `log_index`.
     pub restored_to: WallTime,
-    /// Where the histories branch, if that is before `log_index`: the later entries may never have been committed.
+    /// The point at which the old and new histories diverge, if that is before `log_index` because the later entries
+    /// may never have been committed.
     pub shared: Option<Box<SharedHistory>>,
-    /// The incarnations that had several histories, because their nodes were reverted or cloned: the one that ends, or
-    /// its ancestors. Since feature level 6.
+    /// The incarnations that have forked because their nodes were reverted or cloned. These can be the incarnation that
+    /// ends and any of its ancestors. Since feature level 6.
     pub forked: Vec<Incarnation>,
-    /// Who restores, for the audit row.
+    /// The operator who runs the restore, for the audit row.
     pub actor: String,
-    /// Why, for the audit row.
+    /// The reason that the operator gave, for the audit row.
     pub why: String,
 }
 
-/// Ends the holds that a restore put on interfaces. Those that are unknown or not held are skipped.
+/// Ends the restore holds of some interfaces. Interfaces that are unknown or not held are skipped.
 #[derive(Clone, Debug)]
 pub struct ReleaseInterfaces {
     /// At most [`RELEASED_AT_ONCE`](crate::limits::RELEASED_AT_ONCE) interfaces.
     pub interfaces: Vec<InterfaceId>,
-    /// Lets them accept new messages and orders.
+    /// Whether to end the hold on ingest, so that the interfaces accept new messages and multipart orders.
     pub ingest: bool,
-    /// Lets their stages and deliveries go on.
+    /// Whether to end the hold on stages and deliveries.
     pub delivery: bool,
 }
 
-/// Says that a destination's receiver already has everything through a sequence, and ends the hold of a receiver that is
-/// ahead.
+/// Records that a destination's receiver already has every message up to a sequence, and ends the destination's
+/// position hold.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkReceived {
     /// The interface.
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// At most the last sequence. Unreleased messages count as acknowledged when they are released. It replaces an
-    /// earlier mark, as far as the checkpoint has not passed that.
+    /// The last sequence that the receiver has, at most the interface's last sequence. Unreleased messages up to here
+    /// count as acknowledged once they are released. The value replaces that of an earlier command, but never moves the
+    /// checkpoint back.
     pub through: Sequence,
 }

@@ -1,6 +1,6 @@
 //! Commands about messages in a stage: reports of workers, and what the leader observes.
 //!
-//! Assignments and their leases exist only on the leader. The log has just their results, so assigning needs no
+//! Assignments and leases exist only on the leader. The log records just the results, so assigning work needs no
 //! consensus.
 
 use super::Header;
@@ -15,7 +15,7 @@ pub struct Report {
     pub interface: InterfaceId,
     /// The message.
     pub sequence: Sequence,
-    /// The stage it was assigned for.
+    /// The stage for which the message was assigned.
     pub stage: StageNumber,
     /// The turn the assignment carried.
     pub turn: Turn,
@@ -23,32 +23,34 @@ pub struct Report {
     pub outcome: Outcome,
     /// The results of the chained stages that the worker ran next, in order. Ignored below feature level 4.
     pub chain: Vec<ChainedOutcome>,
-    /// Who ran the stage, and since when. Since feature level 8.
+    /// The context of the attempt that the circuit breaker needs: which kind of worker ran the stage, and when. Since
+    /// feature level 8.
     pub source: ReportSource,
 }
 
-/// What the circuit breaker needs to know of the try behind a report.
+/// The information that the circuit breaker needs about the attempt that produced a report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReportSource {
     /// The last applied log index when the assignment was sent; 0 if that is unknown.
     pub began_index: u64,
-    /// The length of the worker's prefix of the interface's name.
+    /// The length in bytes of the interface name prefix to which the worker subscribed. The prefix and the stage name
+    /// identify the circuit breaker.
     pub prefix_bytes: u8,
 }
 
 impl Report {
-    /// Its own result, and then those of its chain.
+    /// Iterates over the outcome of the assigned stage, and then the outcomes of the chained stages.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         std::iter::once(&self.outcome).chain(self.chain.iter().map(|next| &next.outcome))
     }
 }
 
-/// The result of a stage that ran on the result of the stage before it, in the same assignment.
+/// The outcome of a chained stage, which the worker ran in the same assignment on the previous stage's result.
 #[derive(Clone, Debug)]
 pub struct ChainedOutcome {
     /// The stage.
     pub stage: StageNumber,
-    /// Time from the end of the stage before it to its own end, in milliseconds.
+    /// The time from the end of the previous stage to the end of this stage, in milliseconds.
     pub took_ms: u32,
     /// The result.
     pub outcome: Outcome,
@@ -59,45 +61,51 @@ pub struct ChainedOutcome {
 pub enum Outcome {
     /// The stage is done.
     Complete {
-        /// Replaces the payload, if there is one.
+        /// The message's new payload; `None` keeps the current payload.
         payload: Option<Bytes>,
-        /// Headers set on top of the existing ones: a header replaces one of the same name, and an empty value removes
-        /// it. Stored as a row of their own, so that nothing is read to merge them.
+        /// Headers to set on top of the existing ones. A header replaces any header of the same name, and an empty
+        /// value removes the header. The list is stored as a separate row, so that apply need not read the existing
+        /// headers.
         headers: Vec<Header>,
-        /// Names the destinations; empty keeps what was named before.
+        /// The destinations to which the message is routed. An empty list keeps the current routing.
         destinations: Vec<DestinationNumber>,
-        /// Replaces the message's key, if there is one.
+        /// The message's new key; `None` keeps the current key.
         key: Option<MessageKey>,
     },
-    /// Tried again after back-off, or FAILED at `max_attempts`.
+    /// A transient failure. The stage runs again after a backoff, or the message fails if it has reached
+    /// `max_attempts`.
     Retry {
-        /// The reason, without patients' data.
+        /// The reason, which must not contain patient data.
         reason: String,
-        /// Position of the back-off in the range of its jitter; drawn by the leader.
+        /// A random number that determines the backoff's jitter. The leader generates the number, because apply must be
+        /// deterministic.
         jitter: u16,
     },
-    /// FAILED at once.
+    /// A permanent failure. The message fails immediately, without a retry.
     Reject {
         /// The reason.
         reason: String,
     },
-    /// Skipped without a dead letter: the message is not wanted downstream.
+    /// The message is not wanted downstream, and is skipped without a dead letter.
     Filter {
         /// The reason.
         reason: String,
     },
-    /// Not done yet, and not an attempt: the stage begins again after a while.
+    /// The work is not done yet, and the stage runs again after a delay. A deferral does not count as an attempt.
     Defer {
-        /// How long that is, in milliseconds.
+        /// The delay before the stage runs again, in milliseconds.
         after_ms: u64,
-        /// What the worker wants back then, [`DEFER_STATE_BYTES_MAX`](crate::limits::DEFER_STATE_BYTES_MAX) at most.
+        /// Opaque state that is handed back to the worker when the stage runs again, at most
+        /// [`DEFER_STATE_BYTES_MAX`](crate::limits::DEFER_STATE_BYTES_MAX) bytes.
         state: Bytes,
     },
-    /// Something that the stage needs is unavailable, and not an attempt: the stage is suspended.
+    /// A system that the stage depends on is unavailable. The stage is suspended, and no attempt is counted.
     Unavailable {
-        /// The pause, in milliseconds; 0 for [`PAUSE_MS_DEFAULT`](crate::limits::PAUSE_MS_DEFAULT).
+        /// The pause before the stage is probed, in milliseconds; 0 means
+        /// [`PAUSE_MS_DEFAULT`](crate::limits::PAUSE_MS_DEFAULT).
         after_ms: u64,
-        /// The stage's generation that the assignment carried.
+        /// The stage's outage generation when the message was assigned. A report with a stale generation does not
+        /// suspend the stage.
         generation: u32,
         /// The reason.
         reason: String,
@@ -125,41 +133,44 @@ impl fmt::Debug for Outcome {
     }
 }
 
-/// The worker that held an assignment vanished, or its lease passed. Proposed by the leader.
+/// Records that the worker of an assignment has disappeared or let its lease expire. Proposed by the leader.
 #[derive(Clone, Debug)]
 pub struct Loss {
     /// The message's interface.
     pub interface: InterfaceId,
     /// The message.
     pub sequence: Sequence,
-    /// The stage it was assigned for.
+    /// The stage for which the message was assigned.
     pub stage: StageNumber,
     /// The turn the assignment carried.
     pub turn: Turn,
     /// The worker's name, and the cause of the loss.
     pub reason: String,
-    /// True if the worker is there and its lease passed, false if it vanished.
+    /// True if the worker is still connected but its lease expired; false if the worker disappeared.
     pub timed_out: bool,
-    /// True if the worker lost its access: the message is assigned again, and no loss is counted. Ignored below feature
-    /// level 3.
+    /// True if the worker's access has ended, in which case the message is assigned again and no loss is counted.
+    /// Ignored below feature level 3.
     pub excused: bool,
     /// True if the assignment had a chain, so that any of its stages may be the cause: no loss is counted, and the
     /// message runs stage by stage from now on. Ignored below feature level 4.
     pub chain: bool,
-    /// The length of the worker's prefix of the interface's name. Since feature level 8.
+    /// The length in bytes of the interface name prefix to which the worker subscribed. The prefix and the stage name
+    /// identify the circuit breaker. Since feature level 8.
     pub prefix_bytes: u8,
 }
 
-/// Tries a suspended stage with one message, after the pause. Proposed by the leader, which assigns only that message then.
+/// Chooses the message that probes a suspended stage once the pause has ended. Proposed by the leader, which then
+/// assigns only that message.
 #[derive(Clone, Debug)]
 pub struct ProbeStage {
     /// The interface.
     pub interface: InterfaceId,
     /// The suspended stage.
     pub stage: StageNumber,
-    /// The stage's generation.
+    /// The stage's outage generation when the leader chose the probe. The command is refused if the generation has
+    /// changed.
     pub generation: u32,
-    /// The first message that is ready in the stage.
+    /// The message to use as the probe, which is the next one that is ready in the stage.
     pub sequence: Sequence,
 }
 
@@ -170,7 +181,7 @@ pub struct ExpireDeadline {
     pub interface: InterfaceId,
     /// The message.
     pub sequence: Sequence,
-    /// The stage it is in.
+    /// The stage that deferred the message.
     pub stage: StageNumber,
     /// The message's turn.
     pub turn: Turn,

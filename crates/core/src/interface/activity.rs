@@ -1,39 +1,40 @@
 //! When an interface last accepted and delivered a message, and its silence alarm.
 //!
 //! The times are stored with the interface's counters, so they cost no write per message. The alarm is computed from
-//! them when it is read, and needs no timer or command.
+//! these times on demand, and needs no timer or command.
 
 use super::Interface;
 use crate::ids::{Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Times of an interface's last activity; 0 for none. They are kept from feature level 3 on, and apply decides nothing
-/// by them.
+/// The times of an interface's latest activity, each 0 if there was none. The times are recorded from feature level 3
+/// on, and do not influence apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activity {
-    /// When it last accepted a new message. Duplicates, redrives and resends do not count.
+    /// When the interface last accepted a new message. Duplicates, redrives and resends do not count.
     pub accepted_at: WallTime,
     /// When a destination last acknowledged a message. Skip markers do not count.
     pub delivered_at: WallTime,
-    /// When it last began to expect messages: its silence alarm was set, or it was resumed or released.
+    /// When the interface last began to expect messages: the silence alarm was set, or the interface was resumed or
+    /// released from a restore hold.
     pub expecting_since: WallTime,
 }
 
-/// How far the times of an interface's messages are out of order, because the leader's clock was set back. A search by
-/// time widens its range by that much. Since feature level 5.
+/// Tracks how far the timestamps of an interface's messages are out of order because the leader's clock was set back. A
+/// search by time widens its range by that amount. Since feature level 5.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeOrder {
-    /// Sum of the steps back from one message to the next, in milliseconds.
+    /// The sum of all backward jumps between the timestamps of consecutive messages, in milliseconds.
     pub fallen_ms: u64,
-    /// The last message that was earlier than the one before it.
+    /// The last message whose timestamp is earlier than its predecessor's.
     pub fell_at: Sequence,
-    /// Time of the last message, if that is a copy; else 0.
+    /// The timestamp of the interface's last message if that message is a copy, and otherwise 0.
     pub copied_at: WallTime,
 }
 
 impl Interface {
-    /// Time of its last message, be it new or a copy; 0 if it has not noted that.
+    /// Returns the timestamp of the interface's last message, whether new or a copy; 0 if none was recorded.
     #[must_use]
     pub fn last_message_at(&self) -> WallTime {
         match self.time_order.copied_at {
@@ -42,7 +43,8 @@ impl Interface {
         }
     }
 
-    /// No message that is kept is earlier than one before it by more than this many milliseconds.
+    /// Returns an upper bound, in milliseconds, on how much earlier the timestamp of a retained message can be than
+    /// that of any preceding message.
     #[must_use]
     pub fn time_disorder_ms(&self) -> u64 {
         let order = &self.time_order;
@@ -57,7 +59,8 @@ impl Interface {
         }
     }
 
-    /// Notes the time of the message that gets `sequence`, before [`Activity::accepted_at`] does.
+    /// Records the timestamp of the message that gets `sequence`, to detect a clock that went back. Call this before
+    /// updating [`InterfaceActivity::accepted_at`].
     pub(crate) fn note_message_time(&mut self, sequence: Sequence, now: WallTime, is_copy: bool) {
         let fallen_ms = self.last_message_at().0.saturating_sub(now.0);
         if fallen_ms > 0 {
@@ -70,9 +73,11 @@ impl Interface {
         }
     }
 
-    /// The time for which the interface has waited for a message, if that is at least its `silence_ms`. It counts from
-    /// the last message, or from when the interface began to expect messages if that is later. `age_ms` gives the age of a
-    /// recorded time.
+    /// Returns how long the interface has been silent, or `None` if the silence alarm is not due.
+    ///
+    /// The silence counts from the last accepted message, or from when the interface began to expect messages if that
+    /// is later, and must have lasted at least `silence_ms`. `age_ms` returns the age of a recorded time in
+    /// milliseconds.
     #[must_use]
     pub fn silent_for(&self, age_ms: impl Fn(WallTime) -> u64) -> Option<Duration> {
         if !self.expects_messages() {
@@ -83,7 +88,8 @@ impl Interface {
         (waited_ms >= self.config.silence_ms).then(|| Duration::from_millis(waited_ms))
     }
 
-    /// True if it has a silence alarm, and is neither paused, draining, switched back nor held since a restore.
+    /// Returns true if the interface has a silence alarm, and is not paused, draining, switched back, waiting for its
+    /// first sequence or under a restore hold.
     pub(crate) fn expects_messages(&self) -> bool {
         let config = &self.config;
         let is_closed =

@@ -1,6 +1,8 @@
-//! The delivered messages to which a receiver may still reply, and how it replies. Since feature level 7.
+//! Tracks the delivered messages to which a receiver may still reply, and the receiver's reply habits. Since feature
+//! level 7.
 //!
-//! The cluster keeps this for its consumers, so that the next one can match a reply, and so that a missing one is noticed.
+//! The cluster stores this data on behalf of consumers, so that a successor can match a late reply to its message, and
+//! so that a missing reply is noticed.
 
 use super::Destination;
 use crate::breaker::Breakers;
@@ -8,16 +10,17 @@ use crate::ids::{ClusterTime, Sequence};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// What identifies a reply. The hashes are the consumer's.
+/// The values by which a consumer matches a later reply to a delivered message. The consumer computes the hashes, and
+/// the cluster does not interpret them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyKey {
-    /// Of the id by which a reply names the message.
+    /// The hash of the id by which a reply refers to the message.
     pub id_hash: u64,
-    /// Of the message's sender.
+    /// The hash of the system that sent the message.
     pub sender_hash: u32,
-    /// Of the system that committed it.
+    /// The hash of the receiving system that sent the HL7 commit for the message.
     pub replier_hash: u32,
-    /// True if the commit was addressed to that sender.
+    /// True if the receiver's HL7 commit was addressed to the message's sender.
     pub is_addressed: bool,
 }
 
@@ -26,73 +29,85 @@ pub struct ReplyKey {
 pub struct AwaitedReply {
     /// The message.
     pub sequence: Sequence,
-    /// What identifies its reply.
+    /// The values by which the reply is matched to this message.
     pub key: ReplyKey,
-    /// Never before that of an earlier message in the same list.
+    /// The time at which the reply becomes overdue. Within one list, this time never decreases from one message to the
+    /// next.
     pub due: ClusterTime,
-    /// True if an earlier reply may have been its own.
+    /// True if an earlier, ambiguous reply may have been the reply to this message.
     pub is_doubtful: bool,
 }
 
-/// What one destination awaits. Both lists are in the order of their sequences.
+/// The delivered messages for which one destination awaits replies. Both lists are sorted by sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedReplies {
-    /// The receiver also answers messages that ask for no reply.
+    /// True if the receiver also replies to messages that request no reply.
     pub answers_unasked: bool,
-    /// The receiver commits first and replies later, so it *owes* the requested replies.
+    /// True if the receiver commits first and sends its application reply later. Only then are the requested replies
+    /// *owed*, so that they can become overdue.
     pub replies_later: bool,
-    /// Messages that ask for a reply whatever the outcome.
+    /// The messages that request a reply whatever the outcome.
     pub requested: VecDeque<AwaitedReply>,
-    /// The others.
+    /// The messages whose reply is optional, for example because the receiver replies only to errors.
     pub optional: VecDeque<AwaitedReply>,
-    /// A consumer has stopped waiting for the replies through this sequence.
+    /// The sequence up to which a consumer has stopped waiting for replies. Any owed replies in that range count as
+    /// overdue.
     pub abandoned_through: Sequence,
-    /// Owed replies that were dropped at the cap. They cannot be matched, so they count as overdue.
+    /// The number of owed replies that were dropped because the list was full. Such replies can no longer be matched,
+    /// so they count as overdue.
     pub unlisted: u64,
-    /// Since feature level 8. A row has it only where it is not the default.
+    /// The fields added by feature level 8. They are stored only if they differ from the default.
     #[serde(skip)]
     pub extension: AwaitedExtension,
 }
 
-/// What feature level 8 has added to [`AwaitedReplies`].
+/// The fields that feature level 8 added to [`AwaitedReplies`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedExtension {
-    /// The consumer's hash of the receiver that has the habits; 0 if it has named none.
+    /// The consumer's hash of the receiver to which the reply habits apply; 0 if the consumer has not identified a
+    /// receiver.
     pub receiver_hash: u64,
-    /// What else is known about that receiver.
+    /// Further facts about how the receiver replies.
     pub habits: Habits<bool>,
-    /// The messages through this sequence went to an earlier receiver. Those that ask for a reply are still owed one.
+    /// The messages up to this sequence were delivered to a previous receiver. Any replies that these messages
+    /// requested are still owed.
     pub moved_through: Sequence,
     /// Messages that were taken as delivered without the reply that the receiver usually gives, oldest first.
     pub missing: Vec<Sequence>,
-    /// How far the receiver has got with this destination's replies.
+    /// The receiver's progress in replying to this destination's messages.
     pub pace: Pace,
 }
 
-/// The habits that feature level 8 has added, as values or as changes. The cluster only keeps them for its consumers.
+/// Facts about how a receiver replies, added by feature level 8. `T` is `bool` for stored values and `Option<bool>` for
+/// updates. The cluster stores these facts on behalf of consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Habits<T> {
-    /// [`AwaitedReplies::answers_unasked`] was configured, and not learned.
+    /// True if [`AwaitedReplies::answers_unasked`] was configured explicitly, rather than learned from the receiver's
+    /// behavior.
     pub is_answering_set: T,
-    /// The same for [`AwaitedReplies::replies_later`].
+    /// True if [`AwaitedReplies::replies_later`] was configured explicitly, rather than learned from the receiver's
+    /// behavior.
     pub is_replying_set: T,
-    /// The receiver's application replies on connections of its own.
+    /// True if the receiver opens separate connections to send its application replies.
     pub replies_at_listener: T,
-    /// The receiver answers acknowledgments.
+    /// True if the receiver replies to messages that are themselves HL7 acknowledgments.
     pub answers_acks: T,
-    /// The receiver answers other responses.
+    /// True if the receiver replies to HL7 response messages other than acknowledgments.
     pub answers_responses: T,
 }
 
-/// The progress of a receiver that works through its committed messages.
+/// The progress of a receiver that works through a backlog of committed messages. While the receiver keeps replying,
+/// later replies do not count as overdue.
 ///
-/// Messages are due in the order of their commits. Suppose that 60 are due from 12:05 on, and that the reply to the 20th
-/// comes at 12:04. The other 40 are then not overdue before 12:09. A missing reply to the 19th is overdue at 12:05.
+/// Replies are due in the order of the commits. Suppose that 60 replies are due from 12:05 on, and that the 20th
+/// arrives at 12:04. The remaining 40 are then not overdue before 12:09. A missing 19th reply is still overdue at
+/// 12:05.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pace {
-    /// When the newest message that has had its reply was due.
+    /// The due time of the newest message that has received its reply.
     pub reached: ClusterTime,
-    /// When the next reply is expected at the latest.
+    /// The time by which the receiver's next reply is expected. Replies to later messages are not overdue before this
+    /// time.
     pub next_by: ClusterTime,
 }
 
@@ -103,7 +118,8 @@ impl Pace {
         }
     }
 
-    /// The time before which a reply is not overdue, whatever else is known.
+    /// Returns the time until which the receiver's progress keeps `reply` from being overdue. The result is 0 if the
+    /// receiver has already replied to a message that was due later.
     fn extends(self, reply: &AwaitedReply) -> ClusterTime {
         if reply.due >= self.reached {
             self.next_by
@@ -113,17 +129,17 @@ impl Pace {
     }
 }
 
-/// What decides whether a destination's replies are overdue.
+/// The inputs that decide whether a destination's awaited replies are overdue.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplyClock {
-    /// The present time.
+    /// The current cluster time.
     pub now: ClusterTime,
-    /// The receiver's pace over all its interfaces.
+    /// The receiver's progress in replying, across all interfaces that deliver to it.
     pub receiver: Pace,
 }
 
 impl Breakers {
-    /// The clock for the replies of a destination.
+    /// Returns the current time and the receiver's progress, for deciding which of a destination's replies are overdue.
     #[must_use]
     pub fn reply_clock(&self, destination: &Destination, now: ClusterTime) -> ReplyClock {
         let breaker = self.get(destination.dependency);
@@ -135,7 +151,7 @@ impl Breakers {
 }
 
 impl AwaitedReplies {
-    /// Number of the first requested replies that are owed.
+    /// Returns the number of entries at the front of `requested` whose replies the receiver owes.
     pub(crate) fn listed_owed(&self) -> usize {
         let moved_through = self.extension.moved_through;
         self.requested
@@ -154,7 +170,8 @@ impl AwaitedReplies {
         place_in(&self.requested, sequence).is_some_and(|place| place < self.listed_owed())
     }
 
-    /// When the newest owed reply is overdue, unless a consumer has abandoned it.
+    /// Returns the time at which the newest owed reply becomes overdue; `None` if no reply is owed or a consumer has
+    /// stopped waiting for it.
     #[must_use]
     pub fn waits_until(&self) -> Option<ClusterTime> {
         let newest = self.requested.back()?;
@@ -170,14 +187,15 @@ impl AwaitedReplies {
             && extended.iter().all(|until| *until <= clock.now)
     }
 
-    /// Number of the first requested replies that are overdue.
+    /// Returns the number of entries at the front of `requested` whose replies are overdue.
     pub(crate) fn requested_overdue(&self, clock: ReplyClock) -> usize {
         self.requested
             .partition_point(|reply| self.is_overdue(reply, clock))
             .min(self.listed_owed())
     }
 
-    /// The listed messages whose replies are overdue: the committed ones, and then those without any reply.
+    /// Iterates over the individually tracked messages whose replies are overdue: first those that the receiver has
+    /// committed, then those that got no reply at all.
     pub fn listed_overdue(&self, clock: ReplyClock) -> impl Iterator<Item = Sequence> {
         let committed = self.requested.range(..self.requested_overdue(clock));
         committed
@@ -191,7 +209,7 @@ impl AwaitedReplies {
         (self.requested_overdue(clock) + self.extension.missing.len()) as u64 + self.unlisted
     }
 
-    /// What a message awaits.
+    /// Returns the entry of a message that awaits a requested or optional reply.
     #[must_use]
     pub fn get(&self, sequence: Sequence) -> Option<&AwaitedReply> {
         [&self.requested, &self.optional]
@@ -199,7 +217,7 @@ impl AwaitedReplies {
             .find_map(|list| list.get(place_in(list, sequence)?))
     }
 
-    /// The list that has a message, and its place there.
+    /// Returns the list (`requested` or `optional`) that contains `sequence`, and the entry's index in that list.
     pub(crate) fn find(
         &mut self,
         sequence: Sequence,
@@ -216,7 +234,7 @@ fn place_in(list: &VecDeque<AwaitedReply>, sequence: Sequence) -> Option<usize> 
 }
 
 impl Destination {
-    /// What it awaits from its receiver, if anything is known.
+    /// Returns the replies that this destination awaits and the receiver's reply habits; `None` if nothing is tracked.
     #[must_use]
     pub fn awaited(&self) -> Option<&AwaitedReplies> {
         self.extension.replies.awaited.as_deref()

@@ -1,8 +1,8 @@
-//! The conditions for updating and deleting an interface.
+//! The preconditions for updating and deleting an interface.
 //!
-//! They are separate from apply so that a dry run makes exactly the same checks. Messages and dead letters refer to
-//! stages and destinations by number, so a change of those numbers needs a drained interface. A live change of
-//! stages keeps their numbers (`stage_lists.rs`), and so does the removal of a destination (`removed.rs`).
+//! The checks are separate from apply, so that a dry run can make exactly the same checks. Messages and dead letters
+//! refer to stages and destinations by number, so changing those numbers needs a drained interface. A live change of
+//! stages preserves the numbers (`stage_lists.rs`), and so does the removal of a destination (`removed.rs`).
 
 use super::{Destination, Interface};
 use crate::command::{DeleteInterface, UpdateInterface};
@@ -13,24 +13,26 @@ use crate::level::FeatureLevel;
 use crate::reply::Refusal;
 use serde::{Deserialize, Serialize};
 
-/// What updates have noted, since feature level 6. Apply decides nothing by it.
+/// Facts about an interface's earlier configurations that queries need to interpret old records. The facts do not
+/// influence apply. Since feature level 6.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigHistory {
-    /// The stages of records from this version of the configuration on are known; `None` stands for the current one.
+    /// The oldest configuration version for whose records the stage names are still known; `None` means the current
+    /// version.
     pub stages_known_from: Option<u64>,
-    /// Records of messages before this time may have expired under a shorter `keep_record_hours`.
+    /// Records of messages before this time may have expired, because `keep_record_hours` used to be shorter.
     pub records_expired_before: WallTime,
 }
 
 impl Interface {
-    /// A time from which on no record has expired, whatever the retention was.
+    /// Returns a time after which no message's record has expired, under the current or any earlier retention setting.
     #[must_use]
     pub fn records_kept_from(&self, now: WallTime) -> WallTime {
         let kept_ms = u64::from(self.config.keep_record_hours) * retention_hour_ms();
         WallTime(now.0.saturating_sub(kept_ms)).max(self.config_history.records_expired_before)
     }
 
-    /// The first version of the configuration for whose records the stages are known.
+    /// Returns the oldest configuration version for whose records the stage names are still known.
     #[must_use]
     pub fn stages_known_from(&self) -> u64 {
         self.config_history
@@ -38,7 +40,7 @@ impl Interface {
             .unwrap_or(self.config_version)
     }
 
-    /// Notes an update that is about to be made.
+    /// Updates `config_history` for an update that is about to be applied.
     pub(crate) fn note_update(&mut self, command: &UpdateInterface, now: WallTime) {
         let stay_known = self.has_stages(&command.config.stages) || self.keeps_stage_lists(command);
         self.config_history.stages_known_from = stay_known.then(|| self.stages_known_from());
@@ -47,7 +49,8 @@ impl Interface {
         }
     }
 
-    /// True if the stages keep their numbers: in a live change, and in every update after one.
+    /// Returns true if the update must preserve the stage numbers. That is the case for a live change of stages, and
+    /// for every update after one.
     pub(crate) fn keeps_stage_lists(&self, command: &UpdateInterface) -> bool {
         self.stage_lists.changed_at().is_some()
             || command.live && !self.has_stages(&command.config.stages)
@@ -56,7 +59,7 @@ impl Interface {
     /// Checks an update against the current state.
     ///
     /// # Errors
-    /// The refusal that applying it at `now` would give.
+    /// The refusal that apply would return for this update at `now`.
     pub fn check_update(
         &self,
         command: &UpdateInterface,
@@ -103,18 +106,19 @@ impl Interface {
     /// Checks a deletion against the current state.
     ///
     /// # Errors
-    /// The refusal that applying it would give.
+    /// The refusal that apply would return for this deletion.
     pub fn check_delete(&self, command: &DeleteInterface) -> Result<(), Refusal> {
         if command.discard {
             return Ok(());
         }
-        // What a quarantined interface has can't be counted on: only an operator can say that it may go.
+        // The counts of a quarantined interface cannot be trusted, so deleting it requires an explicit `discard`.
         self.check_not_quarantined()?;
         self.check_no_listed_rejections()?;
         self.check_drained("deleting it")
     }
 
-    /// Refuses a change that would take away what the repair of listed final rejections needs.
+    /// Returns an error if any final rejections are listed for an operator. Callers use this to refuse changes that
+    /// would make those messages impossible to resend.
     fn check_no_listed_rejections(&self) -> Result<(), Refusal> {
         match self.listed_rejections.len() {
             0 => Ok(()),
@@ -122,7 +126,8 @@ impl Interface {
         }
     }
 
-    /// True if an update may discard, removes destinations and keeps the stages, at a feature level that can do that.
+    /// Returns true if the update discards the backlog and dead letters of removed destinations: it sets `discard`,
+    /// removes a destination and keeps the stages, at feature level 3 or higher.
     pub(crate) fn discards_for(&self, command: &UpdateInterface, level: FeatureLevel) -> bool {
         command.discard
             && level >= FeatureLevel::V3
@@ -130,7 +135,7 @@ impl Interface {
             && self.has_stages(&command.config.stages)
     }
 
-    /// True if every destination keeps its number, or leaves a placeholder.
+    /// Returns true if under `config` every current destination keeps its number or is replaced by a placeholder.
     pub(crate) fn keeps_destinations(&self, config: &InterfaceConfig) -> bool {
         let before = &self.config.destinations;
         before.len() <= config.destinations.len()
@@ -154,7 +159,7 @@ impl Interface {
         check_nothing_left(change, self.undelivered(), self.dead_letters.len() as u64)
     }
 
-    /// Refuses to remove destinations that have released messages or dead letters.
+    /// Refuses to remove destinations that have unacknowledged released messages or dead letters.
     fn check_drained_at(&self, removed: DestinationSet) -> Result<(), Refusal> {
         let undelivered = self.watermark.0 - self.slowest_of(removed.numbers()).0;
         check_nothing_left(
@@ -164,8 +169,8 @@ impl Interface {
         )
     }
 
-    /// Refuses a configuration unless the interface is drained for the destinations that it keeps: their numbers may
-    /// change, and messages and dead letters name them by number.
+    /// Refuses `config` unless the interface is drained for the destinations that remain. The numbers of those
+    /// destinations may change, and messages and dead letters refer to destinations by number.
     fn check_drained_but_for_removed(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
         let removed = self.removed_by(config);
         let kept = self

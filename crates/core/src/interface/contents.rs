@@ -1,34 +1,35 @@
-//! Where a message's payload and headers are stored, and their size.
+//! A reference to a message's stored payload and headers (its *body*), with their sizes.
 //!
-//! Apply never reads a body. With the sizes it can enforce limits, and with the reference it can give a body to a
-//! dead letter or a redrive without copying it.
+//! Apply never reads a body. The sizes let apply enforce limits, and the reference lets a dead letter or a redrive
+//! share the body without copying it.
 
 use super::{DeadLetter, Slot};
 use crate::ids::BodyId;
 use serde::{Deserialize, Serialize};
 
-/// Names a stored body, with what limits and queues need to know of it.
+/// A reference to a stored payload and its headers, with the sizes that limits and queues need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contents {
-    /// The payload and the headers.
+    /// Identifies the payload and headers in the store.
     pub body: BodyId,
     /// Length of the payload in bytes.
     pub payload_bytes: u32,
-    /// Bit set of the header rows.
+    /// A bit set of the stored header rows: bit 0 for the ingested headers, and bit n for the headers that the n-th
+    /// stage set.
     pub header_rows: u64,
-    /// Size of the header names and values in those rows, in bytes.
+    /// The total size of the names and values in all header rows, in bytes.
     pub header_bytes: u16,
-    /// Number of headers in those rows.
+    /// The total number of headers in all header rows.
     pub header_count: u8,
 }
 
-/// Gives what has these fields its contents as one value. The fields stand apart because stored rows have others between
-/// them.
+/// Implements `contents` and `set_contents` for types that have the five fields of [`BodyRef`]. The types cannot embed
+/// the struct, because their stored rows have other fields in between.
 macro_rules! has_contents {
     ($($holder:ident),*) => {
         $(
             impl $holder {
-                /// Where the message's payload and headers are.
+                /// Returns the reference to the message's stored payload and headers, with their sizes.
                 #[must_use]
                 pub const fn contents(&self) -> Contents {
                     Contents {

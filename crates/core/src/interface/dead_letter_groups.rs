@@ -1,8 +1,8 @@
 //! Counts dead letters by group: the same stage or destination, the same cause, and the same reason apart from numbers
 //! and ids.
 //!
-//! Reasons are only in the store, so each summary carries a hash of its group, and counting reads no row. Groups are
-//! derived from the dead letters. They are in no row, and apply never reads them.
+//! The reason texts are only in the store, so each in-memory summary carries a hash of its group, and counting reads no
+//! row. Groups are derived from the dead letters, are not stored, and never influence apply.
 
 use super::{DeadLetter, DeadLetterSummary, FailCause, Interface};
 use crate::config::InterfaceConfig;
@@ -11,19 +11,20 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Summaries that are examined for an example of a group whose newest dead letter is resolved.
+/// The maximum number of dead letters that are scanned for an example of a group whose newest dead letter has been
+/// resolved.
 const EXAMINED_FOR_EXAMPLE: usize = 100_000;
 
-/// Identifies a group on every interface and node. It is shown as twelve hexadecimal digits.
+/// Identifies a dead letter group across all interfaces and nodes. The id is displayed as twelve hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeadLetterGroupId(u64);
 
-/// Where dead letters failed.
+/// The stage or destination at which a message failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeadLetterPlace {
-    /// In a stage.
+    /// The message failed in this stage.
     Stage(StageNumber),
-    /// At a destination.
+    /// The message failed at this destination.
     Destination(DestinationNumber),
 }
 
@@ -35,26 +36,28 @@ pub struct DeadLetterGroupKey {
     pub(super) place: DeadLetterPlace,
 }
 
-/// The dead letters of one group in one interface. Sequences and times are bounds: they may be those of dead letters that
-/// are resolved, and so differ between replicas.
+/// Statistics of one dead letter group in one interface. The sequence and the times are only bounds: they may stem from
+/// dead letters that have been resolved, and can therefore differ between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetterGroup {
-    /// Its identity across interfaces.
+    /// The group's id, which is the same on all interfaces.
     pub id: DeadLetterGroupId,
-    /// Where they failed.
+    /// The stage or destination at which the group's messages failed.
     pub place: DeadLetterPlace,
-    /// Why they failed.
+    /// The cause of the failures.
     pub cause: FailCause,
-    /// Their exact number, including those that are being redriven.
+    /// The exact number of dead letters in the group, including those that are being redriven.
     pub count: u64,
-    /// None has a higher sequence.
+    /// An upper bound on the sequences of the group's dead letters.
     pub last_sequence: Sequence,
-    /// None failed earlier.
+    /// A lower bound on the failure times of the group's dead letters.
     pub first_failed_at: WallTime,
-    /// None failed later.
+    /// An upper bound on the failure times of the group's dead letters.
     pub last_failed_at: WallTime,
 }
 
+/// The running statistics of one group. `sequences` and `failed_at` are (lowest, highest) bounds, which never shrink
+/// when a dead letter is removed.
 #[derive(Clone, Copy)]
 struct Tally {
     count: u32,
@@ -63,17 +66,17 @@ struct Tally {
     failed_at: (WallTime, WallTime),
 }
 
-/// The groups of one interface.
+/// The dead letter groups of one interface.
 #[derive(Clone)]
 pub(super) struct DeadLetterGroups {
     tallies: BTreeMap<DeadLetterGroupKey, Tally>,
-    /// Finds the largest groups without reading the others.
+    /// The groups ordered by descending size, so that the largest can be listed without a full scan.
     by_size: BTreeSet<(Reverse<u32>, DeadLetterGroupKey)>,
     last_failed_at: WallTime,
 }
 
 impl DeadLetterGroupId {
-    /// Reads what `Display` writes.
+    /// Parses the twelve hexadecimal digits that `Display` writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_valid = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -90,12 +93,14 @@ impl DeadLetterGroupId {
         self.0
     }
 
-    /// The keys that its dead letters can have under a configuration: one for each stage and destination.
+    /// Returns the per-interface keys that this group can have under `config`: one candidate for each stage and
+    /// destination.
     pub fn keys(self, config: &InterfaceConfig) -> impl Iterator<Item = DeadLetterGroupKey> {
         let stages = (0..).map(|number| DeadLetterPlace::Stage(StageNumber(number)));
         let destinations =
             (0..).map(|number| DeadLetterPlace::Destination(DestinationNumber(number)));
-        // A message that was parked when it was ready is past the last stage.
+        // Include one extra stage number, because a message that was parked when READY has the number after the last
+        // stage.
         let stages = stages.take(config.by_number().len() + 1);
         let places = stages.chain(destinations.take(config.destinations.len()));
         places.map(move |place| DeadLetterGroupKey {
@@ -145,7 +150,8 @@ impl DeadLetterGroupKey {
         }
     }
 
-    /// The group's id. It combines two hashes reversibly, so that [`DeadLetterGroupId::keys`] needs no search.
+    /// Returns the group's cluster-wide id. The id is the XOR of the failure's hash and the hash of the stage or
+    /// destination name, so [`DeadLetterGroupId::keys`] can invert it without a search.
     #[must_use]
     pub fn id(self, config: &InterfaceConfig) -> DeadLetterGroupId {
         let mut failure = [0; 8];
@@ -195,36 +201,40 @@ impl DeadLetterGroups {
 }
 
 impl fmt::Debug for DeadLetterGroups {
-    // The counts follow from the summaries, and equal replicas may have different bounds.
+    // Omits the contents: the counts are derived from the dead letters, and replicas with equal states may have
+    // different bounds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DeadLetterGroups").finish_non_exhaustive()
     }
 }
 
 impl Interface {
-    /// The groups of its dead letters, largest first. Each costs one lookup, and there may be as many as dead letters: take
-    /// at most [`DEAD_LETTER_GROUPS_LISTED`](crate::limits::DEAD_LETTER_GROUPS_LISTED).
+    /// Iterates over the interface's dead letter groups, largest first. Each item costs a lookup, and there can be as
+    /// many groups as dead letters, so take at most
+    /// [`DEAD_LETTER_GROUPS_LISTED`](crate::limits::DEAD_LETTER_GROUPS_LISTED).
     pub fn dead_letter_groups(&self) -> impl ExactSizeIterator<Item = DeadLetterGroup> {
         let groups = &self.dead_letters.groups;
         let keys = groups.by_size.iter();
         keys.map(move |(_, key)| self.group_of(*key, &groups.tallies[key]))
     }
 
-    /// A time after which none of its dead letters failed.
+    /// Returns an upper bound on the failure times of the interface's dead letters.
     #[must_use]
     pub fn dead_letters_failed_through(&self) -> WallTime {
         self.dead_letters.groups.last_failed_at
     }
 
-    /// One group, if this interface has dead letters of it.
+    /// Returns the statistics of a group, or `None` if this interface has no dead letter in that group.
     #[must_use]
     pub fn dead_letter_group(&self, id: DeadLetterGroupId) -> Option<DeadLetterGroup> {
         self.tally_of(id)
             .map(|(key, tally)| self.group_of(key, tally))
     }
 
-    /// One dead letter of a group, whose row has an example of the reason. It may take a millisecond, and may find none, if
-    /// the group's newest dead letter is resolved and many of other groups precede the rest.
+    /// Returns one dead letter of a group, whose stored row provides an example of the reason.
+    ///
+    /// If the group's newest dead letter has been resolved, this function does a bounded scan. The scan may take a
+    /// millisecond, and finds nothing if too many dead letters of other groups come first.
     #[must_use]
     pub fn dead_letter_example(&self, id: DeadLetterGroupId) -> Option<DeadLetterKey> {
         let (key, tally) = self.tally_of(id)?;
@@ -259,8 +269,10 @@ fn widened<T: Ord + Copy>((low, high): (T, T), value: T) -> (T, T) {
     (low.min(value), high.max(value))
 }
 
-/// Passes on a reason in parts, with `#` in place of each number or id: a word with a digit, a long hexadecimal word, or
-/// several of them joined as in a UUID, an address or a time.
+/// Normalizes a failure reason by replacing each number or id with `#`, and passes the result to `emit` in pieces.
+///
+/// A number or id is a word that contains a digit, a long hexadecimal word, or several such words joined as in a UUID,
+/// an address or a time.
 pub fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
     let is_word = u8::is_ascii_alphanumeric;
     let parts = reason.as_bytes().chunk_by(|a, b| is_word(a) == is_word(b));
@@ -285,7 +297,8 @@ pub fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
     emit(joint);
 }
 
-/// FNV-1a, folded to 48 bits. It runs in apply for every dead letter, where SHA-256 would cost more than the rest.
+/// FNV-1a, folded to 48 bits. Apply hashes every dead letter's reason, and SHA-256 would cost more than the rest of
+/// that work.
 struct Hash48(u64);
 
 impl Hash48 {

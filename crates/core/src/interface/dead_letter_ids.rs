@@ -1,7 +1,7 @@
-//! Finds dead letters by their ids, for deduplication.
+//! An index from message id to dead letter, for deduplication.
 //!
-//! There may be millions, and their summaries already have the ids. So an entry holds only a hash and a sequence, 16
-//! bytes in all, and a match is confirmed against the summary.
+//! There may be millions of dead letters, and their summaries already hold the ids. An index entry therefore holds only
+//! a hash and a sequence, 16 bytes in all, and a match is confirmed against the summary.
 
 use crate::ids::{MessageId, Sequence};
 use crate::sorted_blocks::{Keyed, SortedBlocks};
@@ -11,9 +11,10 @@ use std::fmt;
 /// The sequences of an interface's dead letters, by id.
 #[derive(Clone)]
 pub(super) struct DeadLetterIds {
-    /// One sequence for each hash.
+    /// Pairs of (id hash, sequence), with at most one entry for each hash.
     by_hash: SortedBlocks<(u64, Sequence)>,
-    /// Those whose hash was taken. Clients choose the ids, so collisions must stay cheap.
+    /// The entries whose hash was already in `by_hash`, with their full ids. Clients choose the ids, so collisions must
+    /// stay cheap.
     collided: BTreeSet<(MessageId, Sequence)>,
 }
 
@@ -38,7 +39,8 @@ impl DeadLetterIds {
         }
     }
 
-    /// The lowest sequence with this id. `id_at` returns the id of a sequence that was inserted.
+    /// Returns the lowest sequence of a dead letter with this id. `id_at` must return the message id of an indexed
+    /// sequence.
     pub(super) fn find(
         &self,
         id: MessageId,
@@ -68,7 +70,8 @@ impl DeadLetterIds {
 }
 
 impl fmt::Debug for DeadLetterIds {
-    // The contents follow from the summaries, and equal replicas may have resolved collisions differently.
+    // Omits the contents: they are derived from the dead letters, and replicas with equal states may have resolved
+    // collisions differently.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DeadLetterIds").finish_non_exhaustive()
     }

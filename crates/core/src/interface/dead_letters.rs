@@ -1,7 +1,7 @@
-//! Dead letters: the stored row, and the summary of it that stays in memory.
+//! Dead letters: the stored row, and the summary that stays in memory.
 //!
-//! There may be ten million of them, so memory holds only the 64 bytes that ingest, reports and answers need.
-//! Operators' commands read the whole row from the store.
+//! A cluster may have ten million dead letters, so memory holds only the 64 bytes that ingests, reports and answers
+//! need. Operator commands read the full row from the store.
 
 use super::dead_letter_groups::{DeadLetterGroupKey, DeadLetterGroups};
 use super::dead_letter_ids::DeadLetterIds;
@@ -19,78 +19,83 @@ use std::collections::BTreeMap;
 /// A failed message kept for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    /// Its id, which ingest still recognises.
+    /// The message's id, which ingest still recognizes as a duplicate.
     pub message_id: MessageId,
-    /// Hash of the ingested bytes.
+    /// The hash of the payload and headers as they were ingested.
     pub digest: Digest,
-    /// The stage in which it failed; past the last one if a destination rejected it.
+    /// The stage in which the message failed. If a destination rejected the message, this is the number that marks the
+    /// end of the stages.
     pub stage: StageNumber,
     /// Cause of the failure.
     pub cause: FailCause,
-    /// Failed attempts of that stage or delivery.
+    /// The number of failed attempts in the stage or at the destination where the message failed.
     pub attempts: u32,
-    /// Workers lost on that stage.
+    /// The number of workers or consumers that were lost with the message in the stage or at the destination where it
+    /// failed.
     pub losses: u32,
-    /// Reason given with the last of them.
+    /// The reason that was given for the last failure.
     pub reason: String,
-    /// Time of its ingest, for people.
+    /// The wall-clock time at which the message was ingested, for display.
     pub accepted_at: WallTime,
-    /// Time of its failure, for people.
+    /// The wall-clock time at which the message failed, for display.
     pub failed_at: WallTime,
-    /// The destinations that it is meant for.
+    /// The destinations to which the message is routed.
     pub destinations: DestinationSet,
-    /// Its payload and headers.
+    /// Identifies the message's payload and headers in the store.
     pub body: BodyId,
-    /// Length of its payload in bytes.
+    /// The length of the payload in bytes.
     pub payload_bytes: u32,
-    /// Bit set of its header rows.
+    /// A bit set of the stored header rows: bit 0 for the ingested headers, and bit n for the headers that the n-th
+    /// stage set.
     pub header_rows: u64,
-    /// Size of the header names and values in those rows, in bytes.
+    /// The total size of the names and values in all header rows, in bytes.
     pub header_bytes: u16,
-    /// Number of headers in those rows.
+    /// The total number of headers in all header rows.
     pub header_count: u8,
     /// Time at which each earlier stage was completed, in milliseconds after `accepted_at`.
     pub stage_times: SmallVec<[u32; 4]>,
-    /// Sequence of the message that redrives it now.
+    /// The sequence under which this dead letter is currently being redriven, if any.
     pub redriven_as: Option<Sequence>,
-    /// The dead letter that it was a redrive of itself.
+    /// The earlier dead letter that the failed message was redriving, if the message was a redrive.
     pub redrive_of: Option<DeadLetterKey>,
-    /// Outages of its stage that it waited through.
+    /// The number of outages that the message waited through in its stage.
     pub outages: u32,
-    /// What only some messages have.
+    /// Fields that only some messages have, such as the key.
     pub details: Option<Box<Details>>,
-    /// True while it waits for the decision about its key.
+    /// True while the message is parked by a key hold.
     pub parked: bool,
 }
 
 impl DeadLetter {
-    /// What it shares with other messages of one patient or order.
+    /// Returns the message's key, if any.
     #[must_use]
     pub fn key(&self) -> Option<&MessageKey> {
         self.details.as_deref()?.key.as_ref()
     }
 }
 
-/// What ingest, reports and answers need of a dead letter. The rest is read from the store when an operator asks.
+/// The in-memory part of a dead letter, with the fields that ingests, reports and answers need. Operator commands read
+/// the rest from the store.
 #[derive(Clone, Copy, Debug)]
 pub struct DeadLetterSummary {
     /// The sequence of the message that failed.
     pub sequence: Sequence,
-    /// Its id.
+    /// The message's id.
     pub message_id: MessageId,
-    /// Hash of the ingested bytes.
+    /// The hash of the payload and headers as they were ingested.
     pub digest: Digest,
-    /// Its payload and headers.
+    /// Identifies the message's payload and headers in the store.
     pub body: BodyId,
-    /// Length of its payload in bytes.
+    /// The length of the payload in bytes.
     pub payload_bytes: u32,
     /// Cause of the failure.
     pub cause: FailCause,
-    /// True while it waits for the decision about its key.
+    /// True while the message is parked by a key hold.
     pub parked: bool,
-    /// The destination's number + 1; 0 for a failure in a stage.
+    /// The number of the destination at which the message failed, plus 1; 0 for a failure in a stage.
     destination: u8,
-    /// The number of its highest header row + 1.
+    /// The number of the message's highest header row plus 1, or 0 without headers. This is a compact substitute for
+    /// the full bit set.
     header_rows: u8,
     group: DeadLetterGroupKey,
 }
@@ -116,13 +121,13 @@ impl DeadLetterSummary {
         }
     }
 
-    /// Its group within the interface.
+    /// Returns the key of the dead letter's group within the interface.
     #[must_use]
     pub const fn group(&self) -> DeadLetterGroupKey {
         self.group
     }
 
-    /// The dead letter that it summarises.
+    /// Returns the key that identifies the dead letter within its interface.
     #[must_use]
     pub fn at(&self) -> DeadLetterKey {
         DeadLetterKey {
@@ -131,7 +136,7 @@ impl DeadLetterSummary {
         }
     }
 
-    /// A bit set that includes all its header rows.
+    /// Returns a bit set of header rows that is a superset of the rows that the message has.
     pub(crate) fn header_rows(&self) -> u64 {
         u64::MAX
             .checked_shr(u64::BITS - u32::from(self.header_rows))
@@ -147,22 +152,25 @@ impl Keyed for DeadLetterSummary {
     }
 }
 
-/// The version of a dead letter's list of stages, unless that is forgotten, and the stage at which its redrive begins.
+/// Where the redrive of a dead letter would start: the version of the message's stage list (`None` if that list was
+/// dropped), and the stage in that list (`None` if the message failed at a destination).
 type Progress = (Option<u64>, Option<StageNumber>);
 
-/// The summaries of an interface's dead letters, by sequence; a message's own comes before those of its destinations.
+/// The summaries of an interface's dead letters, ordered by sequence. For one sequence, a failure in a stage sorts
+/// before failures at destinations.
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
     summaries: SortedBlocks<DeadLetterSummary>,
-    /// Their ids, which ingest recognises.
+    /// The index by message id, with which ingest recognizes duplicates of dead letters.
     ids: DeadLetterIds,
-    /// The sequences that redrive some of them now.
+    /// Maps each dead letter that is being redriven to the sequence of the redrive.
     redriven: BTreeMap<DeadLetterKey, Sequence>,
-    /// Their number for each destination.
+    /// The number of dead letters of each destination, indexed by destination number.
     of_destinations: [u32; DESTINATIONS_MAX],
-    /// Their number for each list and stage.
+    /// The number of dead letters for each stage list version and stage at which a redrive would start.
     by_progress: BTreeMap<Progress, u64>,
-    /// Those whose progress does not follow from their summary, because they started from their original.
+    /// The stage list and stage of the dead letters whose messages were restarted from their original. For these dead
+    /// letters, the values cannot be derived from the summary.
     restarted: BTreeMap<DeadLetterKey, Progress>,
     pub(super) groups: DeadLetterGroups,
 }
@@ -180,51 +188,52 @@ impl DeadLetters {
         }
     }
 
-    /// Their number.
+    /// Returns the number of dead letters.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.summaries.len()
     }
 
-    /// True if there are none.
+    /// Returns true if there are no dead letters.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// One of them.
+    /// Returns the summary of the dead letter with this key.
     #[must_use]
     pub fn get(&self, at: DeadLetterKey) -> Option<&DeadLetterSummary> {
         self.summaries.get(at)
     }
 
-    /// All of them, in order.
+    /// Iterates over all summaries in key order.
     pub fn iter(&self) -> impl Iterator<Item = &DeadLetterSummary> {
         self.summaries.iter()
     }
 
-    /// Those of a sequence and of all later ones.
+    /// Iterates in key order over the summaries whose sequence is at least `sequence`.
     pub fn iter_from(&self, sequence: Sequence) -> impl Iterator<Item = &DeadLetterSummary> {
         self.summaries.iter_from(DeadLetterKey::of(sequence))
     }
 
-    /// The sequence of the message that redrives one now.
+    /// Returns the sequence under which a dead letter is currently being redriven, if any.
     #[must_use]
     pub fn redriven_as(&self, at: DeadLetterKey) -> Option<Sequence> {
         self.redriven.get(&at).copied()
     }
 
-    /// Those that are being redriven.
+    /// Iterates over the dead letters that are currently being redriven.
     pub fn being_redriven(&self) -> impl Iterator<Item = &DeadLetterSummary> {
         self.redriven.keys().filter_map(|at| self.get(*at))
     }
 
-    /// Number of those that belong to a destination.
+    /// Returns the number of dead letters of one destination.
     pub(crate) fn of_destination(&self, number: DestinationNumber) -> u64 {
         self.of_destinations[usize::from(number.0)].into()
     }
 
-    /// The numbers of those that have a list of stages, by the stage at which their redrive begins.
+    /// Counts the dead letters whose stage list has this version. Returns each stage at which a redrive would start,
+    /// with the count.
     pub(super) fn of_list(&self, version: u64) -> impl Iterator<Item = (Option<StageNumber>, u64)> {
         let counts = self
             .by_progress
@@ -241,13 +250,13 @@ impl DeadLetters {
         restarted.unwrap_or_else(|| (lists.version_of(summary.body, None), stage))
     }
 
-    /// The sequence of the one with an id.
+    /// Returns the sequence of the dead letter with this message id.
     pub(crate) fn sequence_of(&self, message_id: MessageId) -> Option<Sequence> {
         let id_at = |sequence| Some(self.iter_from(sequence).next()?.message_id);
         self.ids.find(message_id, id_at)
     }
 
-    /// Adds the summary of a dead letter, and returns the one that it replaces.
+    /// Adds the summary of a dead letter, and returns the summary that had the same key, if any.
     pub(crate) fn insert(
         &mut self,
         at: DeadLetterKey,
@@ -302,21 +311,23 @@ impl DeadLetters {
 }
 
 impl Interface {
-    /// The dead letters of one sequence: its own, or those of its destinations.
+    /// Iterates over the dead letters of one sequence: either one for a failure in a stage, or one for each destination
+    /// that refused the message.
     pub fn dead_letters_of(&self, sequence: Sequence) -> impl Iterator<Item = &DeadLetterSummary> {
         let dead_letters = self.dead_letters.iter_from(sequence);
         dead_letters.take_while(move |dead_letter| dead_letter.sequence == sequence)
     }
 
-    /// Returns true if the dead letters are above their cap, in number or in bytes. No failed message is released then,
-    /// so that none is lost.
+    /// Returns true if the dead letters exceed their cap in number or in bytes. No failed message is released in that
+    /// state, so that no dead letter has to be dropped.
     #[must_use]
     pub fn dead_letters_full(&self) -> bool {
         self.dead_letters.len() > self.config.dead_letters_max as usize
             || self.dead_letter_bytes > self.config.dead_letter_bytes_max
     }
 
-    /// Counts a dead letter's bytes and its use of a body.
+    /// Adds a dead letter's payload size to the interface's total. If the message is a copy, also adds a reference to
+    /// the origin's stored body.
     pub(crate) fn count_dead_letter(
         &mut self,
         sequence: Sequence,

@@ -1,8 +1,9 @@
-//! What an interface knows about the dependencies of its stages and destinations, from feature level 8 on.
+//! The state that an interface keeps for the circuit breakers of its stages and destinations, from feature level 8 on.
 //!
-//! A `retry` or `reject` that meets an open breaker is *excused*: it counts no attempt, and its message becomes a
-//! *waiter*, which is not tried until the leader wakes it. With the breaker on, a suspended stage or destination is a
-//! waiter too. A waiter names a turn, so whatever raises that turn, such as an operator's decision, also ends the wait.
+//! A `retry` or `reject` is *excused* while the breaker is open: no attempt is counted, and the message becomes a
+//! *waiter*, which is not tried until the leader wakes it. If the breaker is enabled, a suspended stage or destination
+//! is a waiter too. A waiter records a turn, so anything that raises the turn, such as an operator's decision, also
+//! ends the wait.
 
 use super::{Destination, Interface, Slot, Status};
 use crate::breaker::DependencyId;
@@ -11,21 +12,23 @@ use crate::ids::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A wait for a dependency.
+/// Records that a message, stage or destination waits for a dependency to recover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
-    /// What it waits for.
+    /// The dependency whose recovery is awaited.
     pub dependency: DependencyId,
-    /// The turn of the message or destination, or the generation of the stage, in which it waits.
+    /// The turn of the message or destination, or the generation of the stage, when the wait began. The wait is over
+    /// once that value changes.
     pub turn: Turn,
-    /// The time of its first failed try.
+    /// The time of the first failed try of this wait.
     pub since: ClusterTime,
-    /// The time of its last failed try.
+    /// The time of the most recent failed try.
     pub tried_at: ClusterTime,
 }
 
 impl Waiter {
-    /// The wait after a try that has failed `now`.
+    /// Creates the waiter for a try that failed at `now`. The start time is carried over from the `earlier` wait, if
+    /// any.
     pub(crate) fn after(
         earlier: Option<Self>,
         dependency: DependencyId,
@@ -41,33 +44,39 @@ impl Waiter {
     }
 }
 
-/// A message whose tries fail without counting, as the status describes it.
+/// A message's failures that count no attempt, because they were excused or reported as `unavailable`. The status
+/// output shows this record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     /// The message.
     pub sequence: Sequence,
-    /// Where it failed last.
+    /// The dependency at which the message last failed.
     pub dependency: DependencyId,
-    /// The time of the first such failure.
+    /// The time of the first failure that counted no attempt.
     pub since: WallTime,
     /// The last reason that the worker or consumer gave.
     pub reason: String,
 }
 
-/// How one stage or destination of an interface stands with its dependency.
+/// The circuit breaker state of one stage or destination of an interface: whether it waits for its dependency, and
+/// which message has been failing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// The wait of the suspended stage, or of the destination's head. A message in a stage has its own.
+    /// The wait of the suspended stage, or of the destination's head. The wait of an individual message in a stage is
+    /// stored in that message's slot instead.
     pub waiter: Option<Waiter>,
-    /// The last message that was excused.
+    /// The most recent message whose failure the circuit breaker excused.
     pub excused: Option<Trouble>,
-    /// The stage's suspect, or the destination's head, if it was reported `unavailable`.
+    /// The message that was reported `unavailable` and may itself be the cause: the stage's suspect message, or the
+    /// destination's head.
     pub unavailable: Option<Trouble>,
-    /// True if the dependency was accepting other messages at the last such report.
+    /// True if the dependency was accepting other messages when this message was last reported `unavailable`, which
+    /// suggests a bad message rather than an outage.
     pub others_pass: bool,
-    /// True if the last such answer came with a reply of the receiver.
+    /// True if the last `unavailable` answer included a reply from the receiver, which shows that the receiver is
+    /// reachable.
     pub has_answered: bool,
-    /// An operator has exempted the messages through this sequence from the breaker.
+    /// The sequence up to which an operator has exempted messages from the circuit breaker; 0 for none.
     pub bypassed_through: Sequence,
 }
 
@@ -81,7 +90,8 @@ impl Standing {
         bypassed_through: Sequence::ZERO,
     };
 
-    /// What remains when a destination is done with its head.
+    /// Returns the state for a destination's next head. Everything is reset except an operator's bypass of the circuit
+    /// breaker.
     pub(super) const fn for_next_head(&self) -> Self {
         let mut next = Self::NONE;
         next.bypassed_through = self.bypassed_through;
@@ -90,7 +100,7 @@ impl Standing {
 }
 
 impl Interface {
-    /// True if the interface has turned the breaker on.
+    /// Returns true if the circuit breaker is enabled for this interface.
     #[must_use]
     pub fn has_breaker(&self) -> bool {
         self.config.breaker_failures > 0
@@ -102,7 +112,8 @@ impl Interface {
             .is_some_and(|state| sequence <= state.standing.bypassed_through)
     }
 
-    /// The wait of a message in its stage.
+    /// Returns the wait of a message that the circuit breaker is holding back in its stage. `None` if the message does
+    /// not wait, or the breaker is disabled or bypassed.
     #[must_use]
     #[inline]
     pub fn message_waiter(&self, sequence: Sequence, slot: &Slot) -> Option<Waiter> {
@@ -110,7 +121,8 @@ impl Interface {
         (self.has_breaker() && !self.is_bypassed_in(slot.stage, sequence)).then_some(waiter)
     }
 
-    /// The wait of a suspended stage.
+    /// Returns the wait of a suspended stage for its dependency. `None` if the stage does not wait or the circuit
+    /// breaker is disabled.
     #[must_use]
     pub fn stage_waiter(&self, stage: StageNumber) -> Option<Waiter> {
         let state = self.stages.get(&stage)?;
@@ -118,7 +130,8 @@ impl Interface {
         (self.has_breaker() && waiter.turn == Turn(state.generation)).then_some(waiter)
     }
 
-    /// The wait of a destination's head. It follows the destination to another receiver.
+    /// Returns the wait of a destination's head for the receiver. If the destination has changed receivers since, the
+    /// result names the new receiver.
     #[must_use]
     #[inline]
     pub fn destination_waiter(&self, destination: &Destination) -> Option<Waiter> {
@@ -130,7 +143,8 @@ impl Interface {
         })
     }
 
-    /// An excused message that waits in a stage: the first unreleased message, or else the one that was excused last.
+    /// Returns a message that waits in `stage` because the circuit breaker excused its failure, with the stage's last
+    /// excused failure. Prefers the first unreleased message, and falls back to the message that was excused last.
     #[must_use]
     pub fn excused_in(&self, stage: StageNumber) -> Option<(Sequence, &Trouble)> {
         let trouble = self.stages.get(&stage)?.standing.excused.as_ref()?;
@@ -145,7 +159,8 @@ impl Interface {
         Some((sequence, trouble))
     }
 
-    /// A destination's head, if it waits because its last answer was excused.
+    /// Returns a destination's head and its failure, if the head waits because the circuit breaker excused the last
+    /// answer.
     #[must_use]
     pub fn excused_at(&self, number: DestinationNumber) -> Option<(Sequence, &Trouble)> {
         let destination = self.destination(number)?;
@@ -158,7 +173,8 @@ impl Interface {
             .then_some((trouble.sequence, trouble))
     }
 
-    /// A message that keeps being reported `unavailable` in a stage while messages of any interface pass.
+    /// Returns a message that keeps being reported `unavailable` in `stage` while other messages, of any interface,
+    /// pass. Such a message is probably itself the cause.
     #[must_use]
     pub fn suspect_in(&self, stage: StageNumber) -> Option<(Sequence, &Trouble)> {
         let suspect = self.suspect_message(stage)?;
@@ -168,7 +184,8 @@ impl Interface {
             .then_some((trouble.sequence, trouble))
     }
 
-    /// A destination's head, if it keeps being answered with `unavailable` while the receiver accepts other messages.
+    /// Returns a destination's head if it keeps being answered with `unavailable` while the receiver accepts other
+    /// messages. Such a message is probably itself the cause.
     #[must_use]
     pub fn suspect_at(&self, number: DestinationNumber) -> Option<(Sequence, &Trouble)> {
         let standing = &self.destination(number)?.extension.standing;
@@ -177,8 +194,8 @@ impl Interface {
         (standing.others_pass && is_message).then_some((trouble.sequence, trouble))
     }
 
-    /// True if a failed message still needs a decision: it is a dead letter that is not being redriven, it holds its
-    /// destination, or it is a listed final rejection.
+    /// Returns true if a failed message still needs an operator's decision. That applies to a dead letter that is not
+    /// being redriven, a message that holds its destination, and a listed final rejection.
     #[must_use]
     pub fn is_unresolved(&self, key: DeadLetterKey) -> bool {
         if self.dead_letters.get(key).is_some() {
@@ -193,14 +210,15 @@ impl Interface {
 }
 
 impl Slot {
-    /// Its last wait in its stage, even if that is over.
+    /// Returns the message's most recent circuit breaker wait in its current stage, even if that wait has ended.
     #[must_use]
     #[inline]
     pub fn last_waiter(&self) -> Option<Waiter> {
         self.past.waiter()
     }
 
-    /// Its wait, if the last thing that happened to it was an excused report.
+    /// Returns the message's circuit breaker wait if it is still in effect, which means that nothing has happened to
+    /// the message since the excused report.
     #[must_use]
     #[inline]
     pub fn current_waiter(&self) -> Option<Waiter> {
@@ -208,13 +226,13 @@ impl Slot {
             .filter(|waiter| waiter.turn == self.turn && self.status == Status::Pending)
     }
 
-    /// Sets what [`Self::last_waiter`] returns.
+    /// Stores the message's circuit breaker wait, which [`Self::last_waiter`] returns.
     pub fn set_waiter(&mut self, waiter: Waiter) {
         self.past
             .change(|past| past.waiter = Some(Box::new(waiter)));
     }
 
-    /// Ends its wait, for which its deadline has stood still.
+    /// Ends the message's circuit breaker wait, and extends the deferral deadline by the time spent waiting.
     pub(crate) fn end_wait(&mut self, now: ClusterTime) {
         let Some(waiter) = self.current_waiter() else {
             return;
@@ -226,7 +244,7 @@ impl Slot {
         {
             *deadline_ms += now.0.saturating_sub(waiter.tried_at.0);
         }
-        // Turns begin at 1.
+        // Turn 0 marks the wait as ended: turns begin at 1, so it never matches the message's turn.
         self.set_waiter(Waiter {
             turn: Turn(0),
             ..waiter

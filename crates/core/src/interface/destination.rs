@@ -1,7 +1,7 @@
 //! A destination: its checkpoint, its grant, and the attempts to deliver its first unacknowledged message.
 //!
-//! The attempts are replicated, so that a new leader neither resets their count nor sends during a pause. What only a
-//! failing destination needs is boxed, which keeps the others small.
+//! The attempts are replicated, so that a new leader neither resets their count nor sends during a pause. The fields
+//! that only a failing destination needs are boxed, which keeps healthy destinations small.
 
 use super::{Contents, DestinationReplies, FailCause, Receiver, RepairHold, Standing};
 use crate::breaker::DependencyId;
@@ -15,131 +15,150 @@ const _: () = assert!(
     "rare fields belong in its details"
 );
 
-/// State of a destination. New fields must be added at the end of its details: rows stored earlier lack them.
+/// The delivery state of one destination. New fields must be added at the end of [`DestinationDetails`], because rows
+/// that were stored earlier lack them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
     /// The last acknowledged sequence: everything up to it is done.
     pub checkpoint: Sequence,
-    /// Epoch of the last grant; it never decreases, not even if the destination is removed and comes back.
+    /// The epoch of the latest grant. The epoch never decreases, even if the destination is removed and added again.
     pub epoch: Epoch,
-    /// Holder of the grant.
+    /// The consumer that currently has the grant, if any.
     pub holder: Option<Holder>,
-    /// Nothing is sent before; [`ClusterTime::NEVER`] while it is held.
+    /// The time before which nothing is sent; [`ClusterTime::NEVER`] while the destination is held.
     pub suspended_until: ClusterTime,
-    /// Failed attempts at checkpoint + 1.
+    /// The number of failed attempts to deliver the head (checkpoint + 1).
     pub attempts: u32,
-    /// The consumer's last answer about checkpoint + 1 that was not an ack; empty only if there was none.
+    /// The reason in the consumer's last answer about the head, other than an acknowledgment. Empty only if there has
+    /// been no such answer.
     pub reason: String,
-    /// Messages acknowledged so far.
+    /// The number of messages acknowledged so far.
     pub delivered: u64,
-    /// Skip markers acknowledged, and messages rejected, so far.
+    /// The number of skip markers acknowledged, plus the number of messages rejected, so far.
     pub skipped: u64,
-    /// Times that checkpoint + 1 may have reached the receiver and is sent again.
+    /// The number of times that the head is sent again although it may already have reached the receiver.
     pub repeats: u32,
-    /// Raised by every answer but an ack and by every decision of an operator; never reset.
+    /// The destination's version number. Every answer except an acknowledgment and every operator decision raises the
+    /// turn, which is never reset.
     pub turn: Turn,
-    /// The last message that a consumer has acknowledged, or 0 if its receiver need not have any. Since feature level 7.
-    /// For a placeholder, it is the checkpoint at the removal.
+    /// The last message, excluding skip markers, that a consumer has acknowledged. A receiver whose stored position is
+    /// lower has lost messages. The value 0 disables that comparison. Since feature level 7.
+    ///
+    /// In the placeholder of a removed destination, this field holds the checkpoint at the time of removal.
     #[serde(skip)]
     pub last_acknowledged: Sequence,
-    /// The receiver of its last grant. Since feature level 8.
+    /// Identifies the receiver of the latest grant for the circuit breaker. Since feature level 8.
     #[serde(skip)]
     pub dependency: DependencyId,
-    /// The receiver of its last grant stores positions. Since feature level 8.
+    /// True if the receiver of the latest grant stores the position of every message that it acknowledges. Since
+    /// feature level 8.
     #[serde(skip)]
     pub stores_positions: bool,
-    /// True if `last_acknowledged` is from before the last restore. Deliveries do not name it then, because only the leader
-    /// can compare positions of two incarnations. Since feature level 8.
+    /// True if `last_acknowledged` predates the last restore. Deliveries then omit that sequence, because only the
+    /// leader can compare positions from two incarnations. Since feature level 8.
     #[serde(skip)]
     pub is_acknowledged_before_restore: bool,
-    /// What most destinations have not. It is read without naming this field.
+    /// Rarely used fields, boxed to keep `Destination` small. Read them through `Deref`, and write them with
+    /// `change_details`.
     #[serde(serialize_with = "put_details", deserialize_with = "read_details")]
     pub details: Option<Box<DestinationDetails>>,
 }
 
-/// Parts of a destination that most have not, kept apart so that the others need no memory for them. They are read as
-/// if they were the destination's own fields, and are its last ones in a row.
+/// The rarely used fields of a destination, boxed so that most destinations need no memory for them. `Deref` exposes
+/// them as fields of [`Destination`], and they come last in the destination's stored row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationDetails {
-    /// The last answers to checkpoint + 1 that were no ack, [`TRIES_MAX`](crate::limits::TRIES_MAX) at most, oldest
-    /// first.
+    /// The most recent unsuccessful tries to deliver the head, oldest first and at most
+    /// [`TRIES_MAX`](crate::limits::TRIES_MAX).
     pub tries: Vec<Try>,
-    /// Set while the destination is held because its receiver refused checkpoint + 1.
+    /// Set while the destination is under a failure hold because the receiver refused the head.
     pub refused: Option<Refused>,
-    /// The body of checkpoint + 1 for this destination alone, where an operator has edited it.
+    /// The contents that an operator's edit gave the head for this destination only, if any.
     pub edited: Option<Contents>,
-    /// The watermark when its number began to mean this destination: only later messages are for it.
+    /// The watermark at the time when this destination got its current number. Only later messages refer to the
+    /// destination by that number.
     pub since: Sequence,
-    /// What feature level 3 added. A row has it only where it is not the default.
+    /// The fields added from feature level 3 on. They are stored only if they differ from the default.
     #[serde(skip)]
     pub extension: DestinationExtension,
 }
 
-/// State of a destination that exists only from feature level 3 on.
+/// The fields of a destination that exist only from feature level 3 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationExtension {
-    /// Consumers that vanished while checkpoint + 1 may have been in flight.
+    /// The number of consumers that disappeared while the head may have been in flight.
     pub losses: u32,
-    /// Messages that the receiver has refused since it last accepted one or an operator decided.
+    /// The number of messages that the receiver has refused since it last accepted one or an operator last made a
+    /// decision.
     pub failures_in_a_row: u32,
-    /// The last sequence whose outcome has been counted and reported to watches, while that is below the checkpoint.
+    /// The last sequence whose outcome has been counted and reported to watches, while that work lags behind the
+    /// checkpoint. `None` once the work has caught up.
     pub reported_through: Option<Sequence>,
-    /// The last sequence that was screened for held keys; see [`Interface::sendable_through`](super::Interface::sendable_through).
+    /// The last sequence that has been checked against this destination's key holds. See
+    /// [`Interface::sendable_through`](super::Interface::sendable_through).
     pub screened_through: Sequence,
-    /// The numbers that it had before its current one, oldest first.
+    /// The numbers that this destination had before its current number, oldest first. Older records refer to the
+    /// destination by these numbers.
     pub earlier_numbers: Vec<Renumbered>,
-    /// What the receiver has beyond the checkpoint. A row has it only where it is not the default.
+    /// What is known about messages that the receiver already has beyond the checkpoint. Stored only if it differs from
+    /// the default.
     #[serde(skip)]
     pub receiver: Receiver,
-    /// One for each reason, oldest first. Since feature level 4, at which there is at most one.
+    /// The operator holds, one for each reason, oldest first. Since feature level 4, which allows only one hold.
     #[serde(skip)]
     pub operator_holds: Vec<OperatorHold>,
-    /// When its last grant ended, if it is a bridge's lock and has no holder; else 0. Since feature level 5.
+    /// If the destination serves as a JMS bridge's lock and has no grant holder, the time at which the last grant
+    /// ended; otherwise 0. Since feature level 5.
     #[serde(skip)]
     pub vacant_since: WallTime,
-    /// Since feature level 5. A row has it only where it is not the default.
+    /// The bookkeeping of the receiver's replies, such as attempts and late rejections. Since feature level 5, and
+    /// stored only if it differs from the default.
     #[serde(skip)]
     pub replies: DestinationReplies,
-    /// What the receiver lost last. Since feature level 7.
+    /// The most recent range of acknowledged messages that the receiver has lost. Since feature level 7.
     #[serde(skip)]
     pub gap: Option<Gap>,
-    /// Only its repair ends it. Since feature level 7.
+    /// The repair hold on this destination, if any. Only the repair can end this hold; resuming the destination does
+    /// not. Since feature level 7.
     #[serde(skip)]
     pub repair_hold: Option<RepairHold>,
-    /// Since feature level 8.
+    /// The destination's circuit breaker state. Since feature level 8.
     #[serde(skip)]
     pub standing: Standing,
 }
 
-/// Sequences whose messages a receiver has acknowledged and lost.
+/// A range of messages that a receiver acknowledged and then lost, for example in a database failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// The first of them.
+    /// The first lost sequence.
     pub from: Sequence,
-    /// The last of them.
+    /// The last lost sequence.
     pub through: Sequence,
-    /// The checkpoint at the loss. The lost commits may have had the positions of skip markers up to there.
+    /// The destination's checkpoint when the loss was detected. The receiver's lost transactions may have stored the
+    /// positions of skip markers up to this sequence.
     pub checkpoint: Sequence,
-    /// The position that the receiver reported; 0 if that was of an earlier incarnation, and it has no position store.
+    /// The position that the receiver reported. The value is 0 if that position was from an earlier incarnation and the
+    /// consumer has no position store that the leader can query.
     pub stored: Sequence,
-    /// The beginning of an earlier gap, if `stored` lies in it. The receiver needs no copies of what it has of that.
+    /// The first sequence of an earlier gap, if `stored` lies within that gap. The receiver then has the messages from
+    /// this sequence to `stored` again, and needs no copies of them.
     pub regained_from: Option<Sequence>,
-    /// How far its repair is.
+    /// The progress of resending the lost messages.
     pub phase: GapPhase,
 }
 
-/// How far the repair of a [`Gap`] is.
+/// The progress of resending the lost messages of a [`ReceiverGap`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GapPhase {
-    /// The destination is held.
+    /// The messages have not been resent yet, and the destination is held.
     Missing,
-    /// The copies are appended.
+    /// A repair has appended copies of the lost messages.
     Resent,
-    /// The receiver has gone on.
+    /// Delivery has continued since the copies were appended.
     Closed,
 }
 
-/// An operator has stopped the deliveries to a destination.
+/// Records that an operator has stopped the deliveries to a destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorHold {
     /// When the hold began.
@@ -148,18 +167,18 @@ pub struct OperatorHold {
     pub reason: String,
 }
 
-/// The number by which the records of some sequences name a destination.
+/// A number that a destination used to have, with the range of sequences whose records use that number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renumbered {
-    /// The sequence before the first.
+    /// The exclusive start of the range of sequences.
     pub after: Sequence,
-    /// The last sequence.
+    /// The inclusive end of the range of sequences.
     pub through: Sequence,
-    /// The number.
+    /// The number that the destination had for these sequences.
     pub number: DestinationNumber,
 }
 
-/// Those of a destination that has none.
+/// The empty details, which `Deref` returns for a destination that has allocated none.
 static NONE: DestinationDetails = DestinationDetails {
     tries: Vec::new(),
     refused: None,
@@ -185,7 +204,8 @@ static NONE: DestinationDetails = DestinationDetails {
 };
 
 impl DestinationDetails {
-    /// The same as a destination has them: without an allocation where there are none.
+    /// Converts the details to the form in which a destination holds them: `None` if they are empty, and boxed
+    /// otherwise.
     #[must_use]
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != NONE).then(|| Box::new(self))
@@ -213,47 +233,47 @@ fn read_details<'de, D: Deserializer<'de>>(
     DestinationDetails::deserialize(from).map(DestinationDetails::boxed)
 }
 
-/// A refusal by the receiver that an operator is to decide about.
+/// A receiver's refusal of the head, which holds the destination until an operator decides or the hold expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
-    /// Cause of the dead letter that it becomes if it is given up.
+    /// The cause to record in the dead letter if the message is given up.
     pub cause: FailCause,
-    /// Time of the refusal, by the interface's clock.
+    /// The time of the refusal in milliseconds, on the interface's clock, which stops while the interface is paused.
     pub at_ms: u64,
 }
 
-/// Result of one attempt to deliver checkpoint + 1.
+/// The result of one unsuccessful try to deliver a destination's head.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Try {
     /// Kind of the answer.
     pub kind: TryKind,
     /// Time of the answer.
     pub at: WallTime,
-    /// The consumer's reason, cut at [`TRY_REASON_BYTES_MAX`](crate::limits::TRY_REASON_BYTES_MAX).
+    /// The consumer's reason, truncated to [`TRY_REASON_BYTES_MAX`](crate::limits::TRY_REASON_BYTES_MAX).
     pub reason: String,
 }
 
-/// Answers that leave the checkpoint unchanged.
+/// The ways in which a delivery try can end without moving the checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TryKind {
-    /// The receiver answered that it can't now.
+    /// The receiver reported a transient failure.
     Retry,
     /// The receiver could not be reached.
     Unavailable,
-    /// The receiver could not be reached, but may have got the message.
+    /// The receiver was unavailable, but may have received the message.
     Sent,
-    /// The receiver refused it for good, and the destination is held for that.
+    /// The receiver permanently rejected the message, which has put the destination under a failure hold.
     Rejected,
-    /// The consumer vanished, and the message may have reached the receiver.
+    /// The consumer disappeared, and the message may have reached the receiver.
     Lost,
 }
 
-/// Holder of a grant.
+/// The consumer that has a destination's grant or owns a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// Its identity.
+    /// The consumer's id.
     pub consumer: ConsumerId,
-    /// Its name, for people.
+    /// The consumer's human-readable name.
     pub name: String,
 }
 
@@ -264,7 +284,8 @@ impl Destination {
         self.holder.is_some() && self.suspended_until <= now && self.operator_hold().is_none()
     }
 
-    /// The oldest hold that an operator has put on it, or else that of a repair. It is independent of [`Self::is_held`].
+    /// Returns the destination's oldest operator hold, or else its repair hold. Both kinds are independent of
+    /// [`Self::is_held`].
     #[must_use]
     pub fn operator_hold(&self) -> Option<&OperatorHold> {
         let of_repair = self.extension.repair_hold.as_ref();
@@ -274,13 +295,15 @@ impl Destination {
             .or(of_repair.map(|repair| &repair.hold))
     }
 
-    /// True while nothing is sent until an operator decides, or its head is acknowledged after all.
+    /// Returns true if the destination is suspended indefinitely: nothing is sent until an operator decides, or the
+    /// head is acknowledged after all.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.suspended_until == ClusterTime::NEVER
     }
 
-    /// The sequences whose messages the receiver has acknowledged and lost, until an operator decides.
+    /// Returns the sequences that the receiver acknowledged and then lost, while the destination is held for that
+    /// reason.
     #[must_use]
     pub fn missing(&self) -> Option<RangeInclusive<u64>> {
         let gap = self
@@ -290,7 +313,8 @@ impl Destination {
         Some(gap.from.0..=gap.through.0)
     }
 
-    /// The gap whose copies are on their way.
+    /// Returns the receiver's gap if a repair has appended copies of the lost messages and delivery has not continued
+    /// yet.
     #[must_use]
     pub fn resent(&self) -> Option<Gap> {
         self.extension
@@ -298,7 +322,8 @@ impl Destination {
             .filter(|gap| gap.phase == GapPhase::Resent)
     }
 
-    /// True while it is held because its receiver is ahead or behind. A decision about its head does not end that.
+    /// Returns true while the destination is held because its receiver is ahead of or behind the cluster. A decision
+    /// about the head does not end such a hold.
     #[must_use]
     pub fn is_out_of_step(&self) -> bool {
         self.ahead().is_some() || self.missing().is_some()
@@ -309,8 +334,8 @@ impl Destination {
         self.extension.reported_through.unwrap_or(self.checkpoint)
     }
 
-    /// The number that it had when a sequence was released, if its number is `current` now. `None` if it did not exist
-    /// then.
+    /// Returns the number that this destination had when `sequence` was released, given its `current` number. `None` if
+    /// the destination did not exist then.
     #[must_use]
     pub fn number_at(
         &self,
@@ -325,7 +350,8 @@ impl Destination {
         then.map(|then| then.number)
     }
 
-    /// Notes the number that it had through a sequence. Numbers that no record has any more are dropped.
+    /// Records that this destination had `number` for the sequences up to `through`. Drops earlier entries that cover
+    /// only expired records, which are those up to `forgotten`.
     pub(crate) fn remember_number(
         &mut self,
         number: DestinationNumber,
@@ -345,7 +371,7 @@ impl Destination {
         });
     }
 
-    /// Keeps the result of an attempt for people; the oldest one is dropped.
+    /// Records the result of a delivery try for display to operators. If the list is full, the oldest try is dropped.
     pub(crate) fn tried(&mut self, kind: TryKind, at: WallTime, reason: &str) {
         let cut = reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
         let reason = reason[..cut].to_owned();
@@ -357,7 +383,7 @@ impl Destination {
         });
     }
 
-    /// Clears everything noted about checkpoint + 1, since the checkpoint moves.
+    /// Resets all state about the current head, because the checkpoint is moving past that message.
     pub(crate) fn head_is_done(&mut self) {
         self.attempts = 0;
         self.repeats = 0;
@@ -378,7 +404,8 @@ impl Destination {
         }
     }
 
-    /// Changes what most destinations have not.
+    /// Runs `change` on the destination's rarely used fields. The box is allocated on demand, and freed if the fields
+    /// are empty afterward.
     pub(crate) fn change_details(&mut self, change: impl FnOnce(&mut DestinationDetails)) {
         let mut details = self.details.take().unwrap_or_default();
         change(&mut details);
@@ -386,7 +413,7 @@ impl Destination {
     }
 }
 
-/// The number of the destination at `index`, of which there are at most 16.
+/// Converts an index into `destinations` to a destination number. An interface has at most 16 destinations.
 pub(crate) fn destination_number(index: usize) -> DestinationNumber {
     DestinationNumber(u8::try_from(index).expect("an interface has at most 16 destinations"))
 }

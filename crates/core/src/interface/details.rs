@@ -1,71 +1,76 @@
 //! The fields that only some messages have, such as a key or the state of a deferral.
 //!
-//! They are boxed together, so that each of the millions of other messages pays for one pointer only.
+//! These fields are boxed together, so that each of the millions of messages without them pays for only one pointer.
 
 use super::{Lineage, Settlement};
 use crate::ids::{DestinationSet, MessageKey, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 
-/// Parts of a message that most have not, kept apart so that the others need no memory for them.
+/// The rarely used fields of a message, boxed so that most messages need no memory for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
-    /// What it shares with other messages of one patient or order.
+    /// The key that related messages share, such as a patient id.
     pub key: Option<MessageKey>,
-    /// The delivered message that it sends once more.
+    /// If this message is a resend or a repair's copy, the sequence of the message that was copied.
     pub resend_of: Option<Sequence>,
-    /// Losses of its stage that were leases which passed; the others were workers that vanished.
+    /// The number of losses in the current stage that were expired leases, as opposed to workers that disappeared.
     pub timeouts: u16,
-    /// Times that its stage deferred it.
+    /// The number of times that the current stage has deferred the message.
     pub deferrals: u32,
-    /// What the worker that deferred it last wants back, [`DEFER_STATE_BYTES_MAX`] bytes at most.
+    /// The opaque state from the last deferral, which the next assignment hands back to the worker. At most
+    /// [`DEFER_STATE_BYTES_MAX`] bytes.
     ///
     /// [`DEFER_STATE_BYTES_MAX`]: crate::limits::DEFER_STATE_BYTES_MAX
     pub defer_state: Box<[u8]>,
-    /// End of the time that its stage allows for deferrals, by the stage's clock.
+    /// The deadline at which a deferred message fails, in milliseconds on the stage's clock; `None` until the first
+    /// deferral in the stage.
     pub deadline_ms: Option<u64>,
-    /// Time at which it failed, by the interface's clock.
+    /// The time at which the message failed, in milliseconds on the interface's clock. A timed failure hold counts from
+    /// this time.
     pub failed_at_ms: u64,
-    /// Who gave it up after it had failed. It is released as a skip marker then.
+    /// Why the failed message was given up, if it was. A message that is given up is released as a skip marker.
     pub given_up: Option<GivenUp>,
-    /// Destinations for which it was cancelled after its release.
+    /// The destinations for which the message was canceled after its release.
     pub cancelled_for: DestinationSet,
-    /// Destinations for which it was parked, or withdrawn by a repair, after its release. Since feature level 3.
+    /// The destinations for which the message was parked, or withdrawn by a repair, after its release. Since feature
+    /// level 3.
     #[serde(skip)]
     pub parked_for: DestinationSet,
-    /// The only destinations that its stages may choose, if it runs an original through them again; else none. Since
-    /// feature level 5, like the next two.
+    /// If the message runs an original through the stages again, the only destinations that the stages may choose.
+    /// Empty means no restriction. Since feature level 5.
     #[serde(skip)]
     pub only_for: DestinationSet,
-    /// When the system made it from another message; 0 for other messages.
+    /// The time at which Ordo created this message as a copy; 0 if the message is not a copy. Since feature level 5.
     #[serde(skip)]
     pub made_at: WallTime,
-    /// How destinations were done with it.
+    /// How the delivery ended at each destination: who decided, when, and after how many attempts. Since feature level
+    /// 5.
     #[serde(skip)]
     pub settlements: Box<[Settlement]>,
-    /// The version of its list of stages, if it started from its original after a live change; else 0. Since feature
-    /// level 6.
+    /// The version of the stage list that the message follows, if it was restarted from its original after a live
+    /// change of stages; otherwise 0. Since feature level 6.
     #[serde(skip)]
     pub stage_list: u64,
-    /// Since feature level 7.
+    /// The history of the message's key and edits, which copies inherit. Since feature level 7.
     #[serde(skip)]
     pub lineage: Option<Box<Lineage>>,
 }
 
-/// Who gave up a failed message.
+/// The reason why a failed message was given up, so that it is released as a skip marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GivenUp {
-    /// An operator.
+    /// An operator skipped the message.
     ByOperator,
-    /// The time for which it was held.
+    /// The message's timed failure hold expired.
     ByTime,
-    /// An operator, who discarded its dead letter: it needs no capacity among those.
+    /// An operator discarded the dead letter, so the message no longer counts toward the dead letter cap.
     Discarded,
-    /// Its stage, whose rejections are final. It is treated as if it had been discarded. Since feature level 9.
+    /// A stage finally rejected the message, which is treated like a discard. Since feature level 9.
     Rejected,
 }
 
 impl GivenUp {
-    /// True if the message has no dead letter, so that no decision can bring it back in place.
+    /// Returns true if the message has no dead letter, so that no later decision can redrive it in place.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Discarded | Self::Rejected)
@@ -73,8 +78,8 @@ impl GivenUp {
 }
 
 impl Details {
-    /// The destinations that a message can reach: those `chosen` once it has passed its stages, and until then all that
-    /// a stage may choose.
+    /// Returns the destinations that a message can still reach: `chosen` once the message has passed all stages, and
+    /// until then every destination that a stage may choose.
     #[must_use]
     pub fn reachable(
         details: Option<&Self>,
@@ -88,13 +93,14 @@ impl Details {
         }
     }
 
-    /// The time by which a copy is listed, if it has one of its own.
+    /// Returns the time at which this copy was created, by which queries list it; `None` if no such time is recorded.
     #[must_use]
     pub fn made_at(&self) -> Option<WallTime> {
         Some(self.made_at).filter(|at| at.0 > 0)
     }
 
-    /// Forgets what counted in one stage only. The state of a deferral stays for a redrive, and goes with the stage.
+    /// Resets the fields that apply to one run of one stage. `defer_state` is kept, because a redrive needs it; the
+    /// caller clears it when the message leaves the stage.
     pub(crate) fn begin_again(&mut self) {
         self.timeouts = 0;
         self.deferrals = 0;

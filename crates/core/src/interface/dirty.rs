@@ -1,43 +1,46 @@
-//! Tracks what has changed of an interface since it was last saved.
+//! Tracks which parts of an interface have changed since it was last saved.
 //!
-//! Apply only sets marks here, and `save.rs` builds the rows before a flush. So a row is written once however often it
-//! changed, and a message that has finished by then never gets a slot's row.
+//! Apply only sets dirty flags here, and `save.rs` builds the rows before a flush. A row is therefore written once
+//! however often it changed, and a message that has finished by then never gets a slot row.
 
 use super::Interface;
 use super::destination::destination_number;
 use crate::ids::{DestinationNumber, Sequence, StageNumber};
 
-/// Changes of an interface since [`State::take_mutations`](crate::State::take_mutations).
+/// The parts of an interface that have changed since the last [`State::take_mutations`](crate::State::take_mutations).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dirty {
-    /// True if the interface is in the state's list of changed ones.
+    /// True if the interface is in `State::dirty`, the list of interfaces with unsaved changes.
     pub(crate) listed: bool,
     pub(crate) config: bool,
     pub(crate) hours: bool,
-    /// Bit set of the destinations.
+    /// A bit set of the changed destinations, by destination number.
     pub(crate) destinations: u16,
-    /// Bit set of the stages.
+    /// A bit set of the changed stages, by stage number.
     pub(crate) stages: u64,
-    /// Slots that have changed since they were saved.
+    /// The sequences of the slots that were saved before and have changed since.
     pub(crate) slots: Vec<Sequence>,
-    /// Slots that were never saved, which are the last ones. Those that are finished by now are counted, too.
+    /// The number of slots that were appended since the last save and have no row yet. These are the newest slots. The
+    /// count includes messages that have finished in the meantime.
     pub(crate) appended: usize,
-    /// The slot that the current command changed last; 0 for none.
+    /// The sequence of the slot that the current command changed last, for the invariant check after the command; 0 for
+    /// none.
     pub(crate) touched: Sequence,
 }
 
-/// What the store has of a slot.
+/// Whether a slot has a row in the store, and whether that row is up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Saved {
-    /// No row: it counts in [`Dirty::appended`]. Most messages are finished before they get one.
+    /// The slot has no row yet, and is counted in [`UnsavedChanges::appended`]. Most messages finish before they get a
+    /// row.
     Never,
-    /// A row that is out of date: it is among [`Dirty::slots`].
+    /// The slot's row is stale, and the slot is listed in [`UnsavedChanges::slots`].
     Earlier,
     AsItIs,
 }
 
 impl Dirty {
-    /// Everything that an interface has.
+    /// Returns a change set that marks every part of `interface` as changed.
     pub(crate) fn all(interface: &Interface) -> Self {
         Self {
             config: true,
@@ -51,7 +54,8 @@ impl Dirty {
 }
 
 impl Interface {
-    /// Takes its changes, with at most `slots_max` slots, all of them listed. It stays listed itself if there are more.
+    /// Takes the interface's unsaved changes, limited to `slots_max` slots. The result lists both changed and appended
+    /// slots in `slots`. If more slots remain, the interface stays marked as dirty.
     pub(crate) fn take_dirty(&mut self, slots_max: usize) -> Dirty {
         let mut taken = std::mem::take(&mut self.dirty);
         if taken.slots.len() > slots_max {

@@ -1,7 +1,7 @@
 //! The fields that only some interfaces use, such as dead letters, orders and held keys.
 //!
-//! They share one box, which is allocated at the first change, so that a plain interface stays small. Until then, reads
-//! see a static empty value, and so need no special case.
+//! These fields share one box, which is allocated on the first write, so that a plain interface stays small. Until
+//! then, reads see a static empty value, and so need no special case.
 
 use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
@@ -19,72 +19,81 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 
-/// Parts of an interface that most have not, kept apart so that the others need no memory for them, and commands need
-/// not look at one after the other. They are read as if they were the interface's own fields.
+/// The rarely used fields of an interface. They are boxed so that most interfaces need no memory for them, and so that
+/// commands touch fewer cache lines. `Deref` exposes them as fields of [`Interface`].
 #[derive(Clone, Debug)]
 pub struct InterfaceExtras {
-    /// Stages that had an outage.
+    /// The outage and circuit breaker state of each stage that has any.
     pub stages: BTreeMap<StageNumber, StageState>,
-    /// Its lists of stages, after a live change.
+    /// The interface's current and former stage lists. Empty until the stages are changed live.
     pub stage_lists: StageLists,
     /// Summaries of the dead letters.
     pub dead_letters: DeadLetters,
-    /// Bytes of the dead letters' payloads.
+    /// The total payload size of the dead letters, in bytes.
     pub dead_letter_bytes: u64,
-    /// Orders that have no sequence yet.
+    /// The multipart orders that are open or expired, by order id.
     pub orders: BTreeMap<MessageId, Order>,
-    /// Sum of their sizes, in bytes.
+    /// The total size of the multipart orders in `orders`, in bytes.
     pub(crate) order_bytes: u64,
-    /// Number of those that were left open for too long: they wait for an operator.
+    /// The number of multipart orders that have expired and wait for an operator.
     pub expired_orders: usize,
-    /// Numbered producers by name.
+    /// The producers that give their messages their own numbers, by producer name.
     pub producers: BTreeMap<String, Producer>,
-    /// Ids of finished messages whose answers may not have been received.
+    /// Maps id to sequence for the finished messages that are remembered only because their producer may not have
+    /// received the ingest response.
     pub(crate) known: BTreeMap<MessageId, Sequence>,
-    /// Messages that came under one id with different payloads.
+    /// The messages whose id needs special tracking for deduplication: corrected, discarded and copied messages, and
+    /// corrections.
     pub(crate) variants: Variants,
-    /// Number of unfinished messages made from an origin, and of dead letters of such messages, that need its bodies.
+    /// The reference count of each origin's stored bodies: the number of unfinished copies of the origin plus the
+    /// number of dead letters of copies.
     pub(crate) bodies: BTreeMap<Sequence, u32>,
-    /// Origins whose bodies are kept because a message made from them was delivered.
+    /// The origins whose payloads and headers are retained because a copy was delivered and is still within the
+    /// retention period.
     pub(crate) kept_bodies: KeptBodies,
-    /// Messages that are kept for open late rejections.
+    /// The messages that are kept beyond their retention period because they have open late rejections.
     pub rejected_messages: RejectedMessages,
-    /// The counts of its final rejections.
+    /// The counts and alarms of the interface's final rejections.
     pub final_rejections: FinalRejections,
-    /// The final rejections that are listed for an operator, each with the dependency whose alarm it belongs to.
+    /// The final rejections that the status lists for an operator because unusually many occurred. Each entry names the
+    /// dependency whose alarm it belongs to.
     pub listed_rejections: BTreeMap<DeadLetterKey, ListedRejection>,
-    /// Unreleased messages with a key that were made from others, by whether they are a second delivery.
+    /// An index of the unreleased copies that have a key, with which release keeps each key in order. An entry's class
+    /// is true if the copy is a second delivery to one destination, such as a resend.
     pub(crate) made: BTreeSet<Reentered<bool>>,
-    /// Messages with a key that redrive a destination's dead letter, until that destination is past them.
+    /// An index of the messages with a key that redrive one destination's dead letter. An entry is removed when that
+    /// destination has passed the message.
     pub(crate) redelivered: BTreeSet<Reentered<DestinationNumber>>,
-    /// Number of edits of each origin that has any.
+    /// Maps each edited origin to its number of edits.
     pub(crate) edits: BTreeMap<Sequence, u16>,
-    /// For origins that were edited in later incarnations than their own: the first edit of each, oldest first.
+    /// For each origin that was edited after a restore: the first edit number of each later incarnation, oldest first.
+    /// Idempotency keys depend on the incarnation of an edit.
     pub(crate) later_edits: BTreeMap<Sequence, Vec<(u16, Incarnation)>>,
-    /// Keys whose messages are parked.
+    /// The key holds that apply to all destinations, by message key.
     pub held_keys: BTreeMap<MessageKey, HeldKey>,
-    /// Keys whose messages are parked for one destination. Destinations without any are not here.
+    /// The key holds that apply to only one destination. A destination without key holds has no entry.
     pub(crate) destination_holds: BTreeMap<DestinationNumber, BTreeMap<MessageKey, HeldKey>>,
-    /// Messages parked for each held key, for all destinations or for one.
+    /// The parked messages of each held key, by the hold's scope: one destination, or `None` for all destinations.
     pub(crate) parked: BTreeMap<Option<DestinationNumber>, ParkedByKey>,
-    /// True from when a command ran out of steps until a [`Continue`](crate::Continue) has done the rest.
+    /// True from when a command exhausts its step budget until a [`Continue`](crate::Continue) has done the remaining
+    /// work.
     pub has_work_left: bool,
-    /// Number of holds of keys so far.
+    /// The number of key holds begun so far, from which each new hold gets its generation.
     pub key_holds: u64,
-    /// Number of ids derived so far for messages that the system made.
+    /// The number of message ids derived so far for copies and corrections. The counter makes each derived id unique.
     pub redrives: u64,
-    /// Its repairs.
+    /// The state of the interface's current and recent repairs.
     pub repairs: Repairs,
-    /// How far the times of its messages are out of order.
+    /// How far the timestamps of the interface's messages are out of order because a clock was set back.
     pub time_order: TimeOrder,
-    /// Set while the interface is quarantined, on every replica alike, because an invariant does not hold.
+    /// Set while the interface is quarantined because an invariant is broken. The value is the same on every replica.
     pub quarantine: Option<Box<Quarantine>>,
-    /// An invariant that did not hold when this replica loaded its state: the leader's loops leave the interface alone
-    /// until the log quarantines it. Replicas need not agree on this, and apply does not look at it.
+    /// The name of an invariant that was broken when this replica loaded its state. The leader loops ignore the
+    /// interface until a log entry quarantines it. Replicas may disagree on this value, so apply never depends on it.
     pub(crate) suspect: Option<&'static str>,
 }
 
-/// Those of an interface that has none.
+/// The empty extras, which `Deref` returns for an interface that has allocated none.
 static NONE: InterfaceExtras = InterfaceExtras {
     stages: BTreeMap::new(),
     stage_lists: StageLists::NONE,
@@ -121,8 +130,8 @@ static NONE: InterfaceExtras = InterfaceExtras {
     suspect: None,
 };
 
-/// An interface's [`InterfaceExtras`] parts. Whoever changes one allocates all of them, so nothing that happens to
-/// every message may do so.
+/// A lazily allocated [`InterfaceExtras`]. Any mutable access allocates the whole box, so code that runs for every
+/// message must not write to it.
 #[derive(Clone, Default)]
 pub(crate) struct ExtrasParts(Option<Box<InterfaceExtras>>);
 
@@ -141,7 +150,7 @@ impl DerefMut for ExtrasParts {
 }
 
 impl fmt::Debug for ExtrasParts {
-    // Equal replicas may have allocated them or not.
+    // Prints the contents whether or not the box is allocated, because replicas with equal states may differ in that.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rare: &InterfaceExtras = self;
         rare.fmt(f)

@@ -1,7 +1,7 @@
-//! What an interface keeps of final rejections: their counts, and those that are listed for an operator.
+//! An interface's record of final rejections: their counts, and the rejections that are listed for an operator.
 //!
-//! A final rejection leaves no dead letter. It is *listed* only if it was one of unusually many, because the
-//! message may then be valid. It stays listed until it is sent again, corrected or dismissed.
+//! A final rejection leaves no dead letter. A rejection is *listed* only if it was one of unusually many, because the
+//! message may then be valid. The rejection stays listed until the message is sent again, corrected or dismissed.
 
 use super::Interface;
 use crate::breaker::{DependencyId, InterfaceRejections};
@@ -10,7 +10,7 @@ use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A stage or a destination, by its name.
+/// The stage or destination, by name, at which a message was finally rejected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RejectionPlace {
     /// A stage.
@@ -28,25 +28,28 @@ impl RejectionPlace {
     }
 }
 
-/// Describes an interface's listed rejections of one dependency.
+/// Summarizes the final rejections by one dependency that an interface lists for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectionAlarm {
-    /// Where the messages were rejected. The place may have been removed since.
+    /// The stage or destination at which the messages were rejected, which may have been removed since.
     pub place: RejectionPlace,
-    /// The time at which the first of them was listed.
+    /// The time at which the first of the rejections was listed.
     pub since: WallTime,
-    /// The beginning of the reason of the dependency's rejection by which the first of them was listed.
+    /// The truncated reason of the rejection that triggered the listing. That rejection may have been on another
+    /// interface with the same dependency.
     pub reason: String,
     /// The number of listed rejections.
     pub listed: u64,
 }
 
-/// A final rejection that is listed for an operator. Since feature level 9.
+/// A final rejection that the status lists for an operator, because it was one of unusually many. Since feature level
+/// 9.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedRejection {
     /// The dependency whose alarm the rejection belongs to.
     pub dependency: DependencyId,
-    /// The destinations for which an operator has sent a copy of a message that a stage rejected.
+    /// If a stage rejected the message, the destinations for which an operator has sent a copy since. The rejection
+    /// stays listed until every destination has a copy.
     pub copied_for: DestinationSet,
 }
 
@@ -55,9 +58,10 @@ pub struct ListedRejection {
 pub struct FinalRejections {
     /// The number of final rejections so far in each stage and at each destination that has had any.
     pub counts: BTreeMap<RejectionPlace, u64>,
-    /// The dependencies that have listed rejections on this interface.
+    /// The alarm of each dependency whose final rejections on this interface are listed for an operator.
     pub alarms: BTreeMap<DependencyId, RejectionAlarm>,
-    /// The last rejections in each stage and at each destination.
+    /// The most recent final rejections in each stage and at each destination, for detecting an unusual cluster of
+    /// rejections.
     pub(crate) recent: BTreeMap<RejectionPlace, InterfaceRejections>,
 }
 
@@ -70,14 +74,14 @@ impl FinalRejections {
 }
 
 impl Interface {
-    /// True if a final rejection is listed for an operator.
+    /// Returns true if the status lists the final rejection of this message for an operator.
     #[must_use]
     pub fn is_listed(&self, key: DeadLetterKey) -> bool {
         self.listed_rejections.contains_key(&key)
     }
 
-    /// True while no record or payload expires. An open repair may need any of them, and so may the repair of a listed
-    /// rejection, which repeats the later messages of its key.
+    /// Returns true if the expiry of records and payloads is suspended. An open repair may need any of them. So may the
+    /// repair of a listed final rejection, which resends the later messages with the same key.
     pub(crate) fn keeps_messages(&self, level: FeatureLevel) -> bool {
         self.repairs.keep_messages(level) || !self.listed_rejections.is_empty()
     }

@@ -1,32 +1,34 @@
-//! Keys that are held because one of their messages failed, and the index of the messages parked behind it.
+//! Key holds, and the index of the messages that are parked behind each failed message.
 //!
-//! Parked messages are stored as dead letters. The index is derived from those and ordered by origin, so a decision
-//! finds a key's messages in the right order without scanning all dead letters.
+//! Parked messages are stored as dead letters. The index is derived from the dead letters and ordered by origin, so a
+//! decision finds a key's messages in the right order without scanning all dead letters.
 
 use super::{DeadLetter, Interface};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageKey, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A key whose messages are parked until an operator decides.
+/// A key hold: a message has failed, and later messages with the same key are parked until an operator decides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldKey {
-    /// Number of the hold, which a decision names. An interface never gives a number twice.
+    /// The hold's number, which is unique within the interface. A decision carries this number, so that a stale
+    /// decision cannot end a newer hold.
     pub generation: u64,
-    /// Its beginning, for people.
+    /// The wall-clock time at which the hold began, for display.
     pub since: WallTime,
-    /// Sequence of the message that failed.
+    /// The sequence of the failed message that caused the hold; 0 once a repair has taken that message out of the hold.
     pub failed: Sequence,
 }
 
-/// The origins and sequences of the messages parked for each key.
+/// Maps each held key to its parked messages, as (origin, sequence) pairs.
 pub(crate) type ParkedByKey = BTreeMap<MessageKey, BTreeSet<(Sequence, Sequence)>>;
 
 static NO_HOLDS: BTreeMap<MessageKey, HeldKey> = BTreeMap::new();
 
-/// In all of these, a `scope` is the destination for which keys are held, or `None` for failures in a stage.
+/// Key holds. In these methods, `scope` is the destination to which a hold applies, or `None` for a hold that a failure
+/// in a stage has put on all destinations.
 impl Interface {
-    /// The keys that are held in a scope.
+    /// Returns the key holds of one destination, or the interface-wide key holds if `scope` is `None`.
     #[must_use]
     pub fn holds(&self, scope: Option<DestinationNumber>) -> &BTreeMap<MessageKey, HeldKey> {
         match scope {
@@ -35,7 +37,8 @@ impl Interface {
         }
     }
 
-    /// The scopes in which keys are held, in order.
+    /// Iterates over the scopes that have key holds: first `None` for interface-wide holds, then the destinations in
+    /// ascending order.
     pub fn hold_scopes(&self) -> impl Iterator<Item = Option<DestinationNumber>> {
         let stages = (!self.held_keys.is_empty()).then_some(None);
         stages
@@ -43,7 +46,7 @@ impl Interface {
             .chain(self.destination_holds.keys().copied().map(Some))
     }
 
-    /// Number of holds of keys in all scopes.
+    /// Returns the number of key holds, both interface-wide and per destination.
     #[must_use]
     pub fn held_key_count(&self) -> usize {
         self.hold_scopes()
@@ -51,7 +54,7 @@ impl Interface {
             .sum()
     }
 
-    /// Number of parked messages in all scopes.
+    /// Returns the number of parked messages under all key holds, both interface-wide and per destination.
     #[must_use]
     pub fn parked_total(&self) -> usize {
         self.parked
@@ -85,7 +88,8 @@ impl Interface {
         self.parked_of(scope, key).map_or(0, BTreeSet::len)
     }
 
-    /// The earliest origin among the messages that wait for the decision about a key; `None` if there are none.
+    /// Returns the earliest origin among the failed message and the parked messages of a key hold; `None` if the key is
+    /// not held or no such message is left.
     pub(crate) fn first_held_origin(
         &self,
         scope: Option<DestinationNumber>,
@@ -103,7 +107,8 @@ impl Interface {
             .min()
     }
 
-    /// The key whose hold a dead letter belongs to: only a decision about the key changes it then.
+    /// Returns the dead letter's key if the dead letter belongs to a key hold, as the failed message or a parked one.
+    /// Such a dead letter cannot be redriven or discarded on its own.
     #[must_use]
     pub fn held_key_of<'a>(
         &self,

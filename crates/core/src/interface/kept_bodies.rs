@@ -1,27 +1,29 @@
-//! Tracks what keeps the bodies of an origin in the store after its own message has finished.
+//! Tracks what keeps an origin's stored bodies (payloads with headers) alive after the origin's own message has
+//! finished.
 //!
-//! Dead letters, redrives and resends share those bodies instead of copying them. A body may therefore be deleted only
-//! when its last user is gone, and the retention of its last delivery has passed.
+//! Dead letters, redrives and resends share these bodies instead of copying them. A body may therefore be deleted only
+//! when nothing refers to it any more, and the retention period of its last delivery has passed.
 
 use super::Interface;
 use crate::ids::{BodyId, Sequence};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Keeps the bodies of an origin for as long as the payload of a later message that was delivered with one of them.
+/// Records that a copy of a message was delivered, so that the origin's payloads and headers are retained until the
+/// copy's payload retention expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptBody {
-    /// The last such message.
+    /// The sequence of the last delivered copy.
     pub delivered_as: Sequence,
-    /// Bit set of the header rows.
+    /// A bit set of the origin's stored header rows, which must be deleted with the payload.
     pub header_rows: u64,
 }
 
-/// The origins that are kept so.
+/// The origins whose payloads and headers are retained because a copy was delivered.
 #[derive(Clone, Debug)]
 pub(crate) struct KeptBodies {
     by_origin: BTreeMap<Sequence, KeptBody>,
-    /// The sequence of each one's last delivery, with the origin.
+    /// Pairs of (sequence of the last delivered copy, origin), so that the entries can be expired in delivery order.
     by_delivery: BTreeSet<(Sequence, Sequence)>,
 }
 
@@ -41,12 +43,12 @@ impl KeptBodies {
         self.by_origin.range(from..).map(|(origin, _)| *origin)
     }
 
-    /// The last delivery and the origin of each, in order of those deliveries.
+    /// Iterates over the pairs of (sequence of the last delivered copy, origin), in delivery order.
     pub(crate) fn by_delivery(&self) -> impl Iterator<Item = (Sequence, Sequence)> {
         self.by_delivery.iter().copied()
     }
 
-    /// The origin whose last delivery was this message.
+    /// Returns the origin whose last delivered copy has the sequence `copy`.
     pub(crate) fn origin_of(&self, copy: Sequence) -> Option<Sequence> {
         let (delivered_as, origin) = self.by_delivery.range((copy, Sequence::ZERO)..).next()?;
         (*delivered_as == copy).then_some(*origin)
@@ -66,7 +68,8 @@ impl KeptBodies {
 }
 
 impl Interface {
-    /// True while a body is stored, if it ever was: something needs it, or it is kept for a while.
+    /// Returns true if a body that was once stored has not been deleted, because it is still referenced or within the
+    /// retention period.
     #[must_use]
     pub fn has_body(&self, body: BodyId) -> bool {
         let origin = body.origin();
@@ -76,7 +79,7 @@ impl Interface {
             || self.rejected_messages.origins_from(origin).next() == Some(origin)
     }
 
-    /// Number of dead letters, and of unfinished messages made from others, that need the bodies of an origin.
+    /// Returns the number of dead letters and unfinished copies that refer to the stored bodies of `origin`.
     pub(crate) fn body_uses(&self, origin: Sequence) -> usize {
         let counted = self.bodies.get(&origin).map_or(0, |count| *count as usize);
         if self.dead_letters.is_empty() {
@@ -89,7 +92,7 @@ impl Interface {
                 .count()
     }
 
-    /// Adds a reference to an origin's bodies, for a message made from it or for such a message's dead letter.
+    /// Increments the reference count of an origin's stored bodies, on behalf of a copy or of a copy's dead letter.
     pub(crate) fn retain_body(&mut self, origin: Sequence) {
         *self.rare.bodies.entry(origin).or_default() += 1;
     }

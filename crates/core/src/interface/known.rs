@@ -1,7 +1,8 @@
-//! Finds the messages that ingest recognizes by their id (guarantee 4).
+//! Looks up messages by id, so that ingest can recognize duplicates (guarantee 4).
 //!
-//! A known message is unfinished, recently finished, kept for a session's replay, or a dead letter. Each kind has its
-//! own compact structure, and this module combines them, so that callers need not know where a message is.
+//! A *known* message is one that is unfinished, recently finished, kept for a session's replay, or a dead letter. Each
+//! kind has its own compact data structure. This module combines the structures, so that callers need not know where a
+//! message is.
 
 use super::{Interface, Slot, Slots};
 use crate::hours::{hour_of, is_over};
@@ -12,23 +13,24 @@ use crate::remembered::{DERIVED, Finished, NOBODY, Remembered};
 use crate::session::{Session, UnreceivedAnswer};
 use crate::variants::Variant;
 
-/// Meaning of an id and a payload that a producer sends.
+/// How a producer's message, given its id and digest, relates to the messages that the interface already knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sent {
-    /// The id is not known.
+    /// The id is not known, so the message is new.
     New,
-    /// Repeats this message, or conflicts with it.
+    /// The id belongs to the message `sequence`. The new message is a duplicate if the digests match, and a conflict
+    /// otherwise.
     Known {
         sequence: Sequence,
-        /// Id of that message itself.
+        /// The known message's own id. For a correction, this is a derived id and not the id that the producer sent.
         message_id: MessageId,
     },
-    /// Corrects this message.
+    /// The new message is a correction of the discarded message with this sequence.
     Correction(Sequence),
 }
 
 impl Interface {
-    /// Looks up a message that a producer sends.
+    /// Classifies a producer's message as new, already known, or a correction.
     pub(crate) fn sent(&self, message_id: MessageId, digest: Digest) -> Sent {
         let known = |(sequence, variant): (Sequence, &Variant)| Sent::Known {
             sequence,
@@ -49,20 +51,22 @@ impl Interface {
         }
     }
 
-    /// True if a message that is sent under this id gets a known message's answer, or conflicts with one: then no limit
-    /// concerns it.
+    /// Returns true if ingesting this message would yield a duplicate or a conflict. Such an ingest adds nothing, so
+    /// capacity limits do not apply.
     #[must_use]
     pub fn is_known(&self, message_id: MessageId, digest: Digest) -> bool {
         matches!(self.sent(message_id, digest), Sent::Known { .. })
     }
 
-    /// Returns the sequence that a message corrects. A redrive corrects what its original did.
+    /// Returns the sequence of the message that `slot` corrects, if any. A redrive of a correction corrects the same
+    /// message.
     #[must_use]
     pub fn corrects(&self, slot: &Slot) -> Option<Sequence> {
         self.variants.get(slot.origin())?.corrects
     }
 
-    /// True while a message is known, or a redrive of it can still be delivered.
+    /// Returns true while deduplication must still recognize a message: the message is in memory or was recently
+    /// discarded, or a copy can still be delivered.
     pub(crate) fn keeps(&self, sequence: Sequence) -> bool {
         let variant = self.variants.get(sequence);
         variant.is_some_and(|variant| variant.retained_since.is_some())
@@ -70,12 +74,13 @@ impl Interface {
             || self.bodies.contains_key(&sequence)
     }
 
-    /// The sequence of a known message with this id of its own: an undelivered one, an unresolved dead letter, one of the
-    /// last finished ones, or one whose answer may not have been received.
+    /// Returns the sequence of the message whose own id is `message_id`. Searches the unfinished messages, the recently
+    /// finished messages, the messages whose ingest response may not have been received, and the dead letters.
     #[must_use]
     pub fn sequence_of(&self, message_id: MessageId) -> Option<Sequence> {
         let messages = self.messages();
-        // If a bug gave the id to several, it stays with the first one that a client sent.
+        // If a bug has given several messages the same id, prefer the earliest message that came from a producer over
+        // any copy.
         let rank = |at: Sequence| (self.slot(at).is_some_and(|slot| slot.origin() != at), at);
         let mut here = None;
         for place in self.ids.find(message_id) {
@@ -98,7 +103,7 @@ impl Interface {
         }
     }
 
-    /// The index, and the messages that it leads to.
+    /// Borrows the id index mutably, together with a view of the messages that the index refers to.
     fn ids_and_messages(&mut self) -> (&mut IdIndex, Messages<'_>) {
         let messages = Messages {
             slots: &self.slots,
@@ -108,7 +113,7 @@ impl Interface {
         (&mut self.ids, messages)
     }
 
-    /// Gives an unfinished message another id.
+    /// Changes the id of an unfinished message, and updates the id index.
     pub(crate) fn rename(&mut self, sequence: Sequence, message_id: MessageId) {
         let Some(slot) = self.slot_mut(sequence) else {
             return;
@@ -119,13 +124,13 @@ impl Interface {
         self.touch_slot(sequence);
     }
 
-    /// Has the id of a message lead to it.
+    /// Adds a message to the id index.
     pub(crate) fn index_id(&mut self, message_id: MessageId, sequence: Sequence) {
         let (ids, messages) = self.ids_and_messages();
         ids.insert(message_id, place_of(sequence), |place| messages.id(place));
     }
 
-    /// Has the ids of all messages lead to them, whatever they led to before.
+    /// Rebuilds the id index from all remembered and unfinished messages.
     pub(crate) fn index_ids(&mut self) {
         let mut ids = IdIndex::with_capacity(self.remembered.len() + self.slots.len());
         let messages = self.messages();
@@ -140,13 +145,13 @@ impl Interface {
         self.ids = ids;
     }
 
-    /// Releases the memory that the ids of forgotten messages took.
+    /// Shrinks the id index after messages were removed from it.
     pub(crate) fn release_ids(&mut self) {
         let (ids, messages) = self.ids_and_messages();
         ids.release_memory(|place| messages.id(place));
     }
 
-    /// Forgets the oldest of the last finished messages.
+    /// Evicts the oldest finished message from the deduplication queue and the id index, and returns that message.
     pub(crate) fn pop_remembered(&mut self) -> Option<(Sequence, Finished)> {
         let (sequence, finished) = self.remembered.pop()?;
         self.ids.remove(finished.message_id, place_of(sequence));
@@ -159,7 +164,8 @@ impl Interface {
         self.edits.contains_key(&origin)
     }
 
-    /// The newest message that a producer sent under an id: it may have corrected others.
+    /// Returns the sequence of the newest message that a producer sent under `id`. An id has several messages if it was
+    /// corrected.
     #[must_use]
     pub fn newest_of(&self, id: MessageId) -> Option<Sequence> {
         let newest = self.variants.of(id).next();
@@ -177,21 +183,23 @@ impl Interface {
         }
     }
 
-    /// True if another payload under this id would correct a message whose dead letter was discarded.
+    /// Returns true if a different payload under this id would be accepted as a correction, because the id's newest
+    /// message was discarded or finally rejected by a stage.
     #[must_use]
     pub fn may_be_corrected(&self, id: MessageId) -> bool {
         let newest = self.variants.of(id).next();
         newest.is_some_and(|(_, variant)| variant.discarded)
     }
 
-    /// True if an operator has given up a dead letter of this message, for as long as that is remembered.
+    /// Returns true if this message was discarded, canceled during a key hold, or finally rejected by a stage, and the
+    /// interface still remembers that.
     #[must_use]
     pub fn was_discarded(&self, sequence: Sequence) -> bool {
         let variant = self.variants.get(sequence);
         variant.is_some_and(|variant| variant.discarded || variant.retained_since.is_some())
     }
 
-    /// Returns the id of a known message, and the hash of its ingested bytes.
+    /// Returns the id and digest of a message that is still known in memory.
     pub(crate) fn identity_of(&self, sequence: Sequence) -> Option<(MessageId, Digest)> {
         if let Some(slot) = self.slot(sequence) {
             return Some((slot.message_id, slot.digest));
@@ -206,7 +214,8 @@ impl Interface {
         dead_letter.map(|dead_letter| (dead_letter.message_id, dead_letter.digest))
     }
 
-    /// The variant that a known message is, or would be if another payload came under its id.
+    /// Returns a known message's [`IdVariant`] entry. If the message has none yet, returns the entry that it would get
+    /// as the first message of its id.
     pub(crate) fn variant_of(&self, sequence: Sequence) -> Option<Variant> {
         let first = || {
             let (message_id, digest) = self.identity_of(sequence)?;
@@ -222,7 +231,7 @@ impl Interface {
         self.variants.get(sequence).copied().or_else(first)
     }
 
-    /// The hash of a known message's ingested bytes.
+    /// Returns the digest of a message that is still known in memory.
     pub(crate) fn digest_of(&self, sequence: Sequence) -> Option<Digest> {
         let known = self.identity_of(sequence).map(|(_, digest)| digest);
         known.or_else(|| Some(self.variants.get(sequence)?.digest))
@@ -236,21 +245,22 @@ impl Interface {
             || self.rejected_messages.contains(sequence)
     }
 
-    /// The first of the last finished messages, which are remembered for deduplication in any case.
+    /// Returns the oldest sequence in the deduplication queue. All finished messages from this sequence on are
+    /// remembered.
     #[must_use]
     pub fn known_from(&self) -> Sequence {
         Sequence((self.finished_through().0 + 1).saturating_sub(self.remembered.len() as u64))
     }
 
-    /// Number of the last finished messages that are remembered: at most `dedup_messages`, or
-    /// [`Self::known_at_restore`]. Those that the system made itself do not count.
+    /// Returns the number of finished messages in the deduplication queue, excluding copies. The number is at most
+    /// `dedup_messages`, or [`Self::known_at_restore`] after a restore.
     #[must_use]
     pub fn last_known_messages(&self) -> u64 {
         self.remembered.counted() as u64
     }
 
-    /// Number of finished messages remembered beyond the last `dedup_messages`, because their producers may not have
-    /// received the answers.
+    /// Returns the number of finished messages that are remembered beyond the last `dedup_messages`, because their
+    /// producers may not have received the ingest responses.
     #[must_use]
     pub fn unreceived_messages(&self) -> u64 {
         let sessions = self.sessions.iter();
@@ -259,7 +269,8 @@ impl Interface {
             .sum()
     }
 
-    /// The entry of a message that is remembered because its producer may not have received the answer.
+    /// Returns the entry of a message that is remembered because its producer may not have received the ingest
+    /// response.
     pub(crate) fn unreceived(&self, sequence: Sequence) -> Option<&UnreceivedAnswer> {
         self.sessions.iter().find_map(|session| {
             let at = session
@@ -269,7 +280,7 @@ impl Interface {
         })
     }
 
-    /// Converts a finished message to the form in which it is remembered.
+    /// Builds the deduplication queue's entry for a finished message. `derived` is true if the message is a copy.
     pub(crate) fn finished_as(
         &self,
         sequence: Sequence,
@@ -290,7 +301,9 @@ impl Interface {
         }
     }
 
-    /// Most finished messages that it may remember, if no interface may remember more than `share`.
+    /// Returns the maximum number of finished messages that this interface may remember for deduplication. `share` is
+    /// the per-interface limit that the cluster-wide cap imposes. After a restore, the result can exceed both `share`
+    /// and `dedup_messages`.
     pub(crate) fn kept_max(&self, share: u64, now: ClusterTime) -> usize {
         let restored = self
             .awaits_resends(now)
@@ -301,7 +314,7 @@ impl Interface {
         usize::try_from(kept_max).unwrap_or(usize::MAX).max(1)
     }
 
-    /// Returns true if deduplication remembers messages that are too old, or too many.
+    /// Returns true if the deduplication state has entries to evict, because they are too old or too many.
     pub(crate) fn knows_too_much(&self, share: u64, now: ClusterTime) -> bool {
         let old = |hour: u32| is_over(hour, DEDUP_HOURS, self.dedup_time(now));
         let oldest = if self.remembered.is_empty() {
@@ -320,14 +333,15 @@ impl Interface {
             || self.sessions.iter().any(unreceived)
     }
 
-    /// Stops recognising an id, unless it has been given a later sequence.
+    /// Removes an id from `unreceived_ids`, unless the id has since been mapped to a sequence other than `sequence`.
     pub(crate) fn forget_id(&mut self, message_id: MessageId, sequence: Sequence) {
         if self.known.get(&message_id) == Some(&sequence) {
             self.rare.known.remove(&message_id);
         }
     }
 
-    /// Rebuilds what is not stored from the stored messages and dead letters: known ids and their counts.
+    /// Rebuilds the interface's derived data from its messages and dead letters: the id indexes, the indexes of copies,
+    /// the body reference counts and the dead letters' total size.
     pub(crate) fn derive(&mut self) {
         self.index_ids();
         self.rare.known.clear();
@@ -358,7 +372,8 @@ impl Interface {
     }
 }
 
-/// An interface's unfinished and remembered messages, by the place that [`IdIndex`] has of each.
+/// A view of an interface's unfinished and remembered messages, addressed by *place*: the low 32 bits of the sequence,
+/// which is what [`IdIndex`] stores.
 struct Messages<'a> {
     slots: &'a Slots,
     remembered: &'a Remembered,
@@ -367,7 +382,8 @@ struct Messages<'a> {
 }
 
 impl Messages<'_> {
-    /// The sequence with this place: they are fewer than there are places, and end with the last one.
+    /// Recovers a full sequence from its low 32 bits. The result is unambiguous, because the messages are fewer than
+    /// 2^32 and end at `last`.
     fn sequence(&self, place: u32) -> Sequence {
         let back = place_of(self.last).wrapping_sub(place);
         Sequence(self.last.0.saturating_sub(back.into()))

@@ -1,51 +1,54 @@
-//! What a message passes on to its copies, so that a repair does not depend on the records of earlier ones.
+//! The history that a message passes on to its copies, so that a repair does not need the records of earlier versions.
 
 use super::Details;
 use crate::ids::{DestinationSet, MessageKey, Sequence};
 use serde::{Deserialize, Serialize};
 
-/// How a message came to have its key and contents. Since feature level 7.
+/// Records how a message got its current key and contents. Copies inherit this record. Since feature level 7.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
     /// True once a stage or an operator has replaced the producer's key.
     pub is_rekeyed: bool,
-    /// The key that was replaced, if the producer gave one.
+    /// The producer's original key, if `is_rekeyed` is true and the producer gave a key.
     pub producer_key: Option<MessageKey>,
-    /// The sequence under which a repair appended it, or 0. It stays when the message moves.
+    /// The sequence under which a repair appended the message, or 0 if no repair did. The value is preserved when the
+    /// message later moves to the tail.
     pub planned_as: Sequence,
-    /// The edit from which its contents come.
+    /// The operator's edit from which the message's contents stem, if any.
     pub edit: Option<Box<OperatorEdit>>,
 }
 
-/// Contents that an operator has written.
+/// Describes an operator's edit of a message's contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorEdit {
-    /// Its number among the edits of the origin; 0 in a command that brings new contents.
+    /// The edit's number among the edits of the origin. A command that carries new contents has 0 here, and apply
+    /// assigns the number.
     pub number: u16,
-    /// The key with which it started.
+    /// The message's key at the time of the edit, before any later stage changed the key.
     pub key: Option<MessageKey>,
-    /// Where it started.
+    /// The point in the pipeline at which the edited contents entered.
     pub start: EditStart,
 }
 
 /// Where edited contents enter the pipeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EditStart {
-    /// They pass all stages.
+    /// The edited contents pass all stages.
     FirstStage,
-    /// They replace the result of the stages before this one.
+    /// The edited contents enter at the named stage, and replace the result of the earlier stages.
     Stage {
-        /// The stage.
+        /// The name of the first stage that the edited contents pass.
         name: String,
-        /// The destinations that those stages had chosen.
+        /// The destinations that the earlier stages had chosen.
         chosen: DestinationSet,
     },
-    /// They pass no stage.
+    /// The edited contents pass no stage, and are delivered as they are.
     Delivery,
 }
 
 impl Details {
-    /// The key that its producer gave it. Below feature level 7 that is not stored, and this is the current key.
+    /// Returns the key that the producer gave the message. Below feature level 7 that key is not stored, so the current
+    /// key is returned.
     #[must_use]
     pub fn producer_key(&self) -> Option<&MessageKey> {
         match &self.lineage {
@@ -54,26 +57,27 @@ impl Details {
         }
     }
 
-    /// The key with which it would begin its stages again.
+    /// Returns the key with which the message would restart its stages: the key of the operator's edit if there is one,
+    /// and otherwise the producer's key.
     #[must_use]
     pub fn starting_key(&self) -> Option<&MessageKey> {
         self.edit()
             .map_or(self.producer_key(), |edit| edit.key.as_ref())
     }
 
-    /// The edit from which its contents come.
+    /// Returns the operator's edit from which the message's contents stem, if any.
     #[must_use]
     pub fn edit(&self) -> Option<&OperatorEdit> {
         self.lineage.as_ref()?.edit.as_deref()
     }
 
-    /// The sequence under which a repair appended it.
+    /// Returns the sequence under which a repair appended the message, or `None` if no repair did.
     #[must_use]
     pub fn planned_as(&self) -> Option<Sequence> {
         Some(self.lineage.as_ref()?.planned_as).filter(|sequence| sequence.0 > 0)
     }
 
-    /// Replaces its key, and remembers the producer's.
+    /// Replaces the message's key. The first replacement saves the producer's key in the lineage.
     pub(crate) fn rekey(&mut self, key: Option<MessageKey>) {
         if key == self.key {
             return;
@@ -86,7 +90,7 @@ impl Details {
         }
     }
 
-    /// Records that its contents and its current key are those of an edit.
+    /// Records in the lineage that the message's contents and current key come from the edit with this `number`.
     pub(crate) fn note_edit(&mut self, number: u16, start: EditStart) {
         let key = self.key.clone();
         self.lineage.get_or_insert_default().edit =

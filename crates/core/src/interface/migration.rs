@@ -1,20 +1,20 @@
-//! What a migration asks of an interface: its first sequence, and whether it takes new messages.
+//! The interface state and checks that a migration needs: the first sequence, and whether new messages are accepted.
 
 use super::Interface;
 use crate::ids::Sequence;
 use crate::reply::Refusal;
 
 impl Interface {
-    /// True once it has assigned a sequence.
+    /// Returns true if the interface has ever assigned a sequence.
     #[must_use]
     pub fn has_had_messages(&self) -> bool {
         self.last_sequence >= self.first_sequence
     }
 
-    /// Checks that it has assigned a sequence to a message.
+    /// Checks that `given` is a sequence that this interface has assigned.
     ///
     /// # Errors
-    /// If the sequence is before its first or beyond its last.
+    /// If the sequence is before the interface's first sequence or beyond the last.
     pub fn check_sequence(&self, given: Sequence) -> Result<(), Refusal> {
         let first = self.first_sequence;
         if given == Sequence::ZERO || given > self.last_sequence {
@@ -26,7 +26,7 @@ impl Interface {
         }
     }
 
-    /// True if one of its destinations has an operator hold.
+    /// Returns true if any destination has an operator hold or a repair hold.
     #[must_use]
     pub fn has_operator_hold(&self) -> bool {
         let mut destinations = self.destinations.iter();
@@ -50,13 +50,15 @@ impl Interface {
         }
     }
 
-    /// True for the interface whose grant makes a route of the JMS bridge the active one.
+    /// Returns true if this interface serves as a lock for the JMS bridge: the bridge instance that has the grant runs
+    /// the route.
     #[must_use]
     pub fn is_bridge_lock(&self) -> bool {
         self.config.managed_by == "jms-bridge" || self.name.starts_with("jms-bridge/")
     }
 
-    /// Refuses whatever would add a message or an order while it is switched back, or waits for its first sequence.
+    /// Returns an error if the interface cannot accept new messages or multipart orders, because it is switched back or
+    /// its first sequence is pending.
     pub(crate) const fn check_takes_messages(&self) -> Result<(), Refusal> {
         match (self.forwarding, self.first_sequence_pending) {
             (true, _) => Err(Refusal::SwitchedBack),
@@ -65,10 +67,11 @@ impl Interface {
         }
     }
 
-    /// Checks a change of its first sequence.
+    /// Checks that the interface's first sequence may be changed to `given`.
     ///
-    /// A consumer remembers the checkpoint of its grant as its position, and so does a branch point. After a decrease,
-    /// either would acknowledge messages that were never delivered.
+    /// The interface must never have had a message. The value cannot be lowered once there was a consumer or a restore:
+    /// a consumer remembers its grant's checkpoint as its position, and a branch point records the watermark. After a
+    /// decrease, either would acknowledge messages that were never delivered.
     pub(crate) fn check_first_sequence(&self, given: Sequence) -> Result<(), Refusal> {
         let first = self.first_sequence;
         if self.has_had_messages() {
@@ -86,7 +89,8 @@ impl Interface {
         }
     }
 
-    /// Checks that nothing is left, or can still arrive, that the other system would overtake.
+    /// Checks that the interface is draining and fully drained. Otherwise the other system's new messages could
+    /// overtake messages that are still in Ordo or can still arrive.
     pub(crate) fn check_switch_back(&self) -> Result<(), Refusal> {
         if self.config.draining {
             self.check_drained("switching back")

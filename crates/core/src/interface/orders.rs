@@ -1,60 +1,61 @@
-//! Orders that a producer sends in parts, until they are finished and become one message.
+//! Multipart orders, which a producer sends in parts and which become one message when finished.
 //!
-//! Memory holds the key, hash and size of each item, which is enough to detect repeats and enforce limits. The payloads
-//! are in the store, where the leader reads them to assemble the message.
+//! Memory holds the key, hash and size of each item, which is enough to detect duplicates and enforce limits. The
+//! payloads are in the store, where the leader reads them to assemble the message.
 
 use super::Interface;
 use crate::ids::{ClusterTime, Digest, MessageId, MessageKey, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// An order that has no sequence yet: it is still being built, or was left open for too long.
+/// A multipart order that has not become a message yet, because it is still open or has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
-    /// When it was begun and when it ends.
+    /// The order's stored metadata: start time, expiry and key.
     pub row: OrderRow,
-    /// Its items, by the producer's key for them.
+    /// The order's items, by the key that the producer gave each item.
     pub items: BTreeMap<String, OrderItem>,
     /// Sum of the items' sizes in the message that the order becomes, in bytes.
     pub bytes: u64,
 }
 
-/// What is stored of an order beside its items.
+/// The stored metadata of a multipart order. The items are separate rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderRow {
-    /// Time at which it was begun, for people.
+    /// The wall-clock time at which the order was begun, for display.
     pub begun_at: WallTime,
-    /// Time after which it can't be finished by its producer, by [`Interface::order_time`].
+    /// The deadline for the producer to finish the order, on the clock of [`Interface::order_time`].
     pub expires: ClusterTime,
-    /// Time at which it was found to have been left open, for people: it is kept for an operator since.
+    /// The wall-clock time at which the order was marked as expired, for display. An expired order is kept for an
+    /// operator.
     pub expired_at: Option<WallTime>,
-    /// What it shares with other messages of one patient or order.
+    /// The key of the resulting message, such as a patient id.
     pub key: Option<MessageKey>,
 }
 
-/// An item of an order. Its payload is in the store.
+/// An item of a multipart order. The item's payload is in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderItem {
-    /// Position among the items, in the order in which they came, from 0.
+    /// The item's zero-based position in arrival order.
     pub number: u32,
-    /// Hash of its payload, to tell a repetition from a conflict.
+    /// The hash of the item's payload, which distinguishes a duplicate from a conflicting item with the same key.
     pub digest: Digest,
-    /// Length of its payload in bytes.
+    /// The length of the item's payload in bytes.
     pub payload_bytes: u32,
 }
 
-/// Most bytes that an item takes in its order's message beside its key and payload: tags and lengths.
+/// The maximum encoding overhead (tags and lengths) of one item in the assembled message, in bytes.
 const ITEM_BYTES: u64 = 16;
 
 impl OrderItem {
-    /// Size of the item in the message that its order becomes, in bytes; a little more than it takes.
+    /// Returns an upper bound on the item's size in the assembled message, in bytes.
     pub(crate) fn bytes(&self, key: &str) -> u64 {
         ITEM_BYTES + key.len() as u64 + u64::from(self.payload_bytes)
     }
 }
 
 impl Interface {
-    /// Adds a new item to an order that has no sequence yet. Returns false if there is no such order.
+    /// Adds a new item to an unfinished multipart order. Returns false if there is no such order.
     pub(crate) fn add_item(&mut self, order: MessageId, key: String, item: OrderItem) -> bool {
         let rare = &mut *self.rare;
         let Some(order) = rare.orders.get_mut(&order) else {
@@ -67,7 +68,7 @@ impl Interface {
         true
     }
 
-    /// Removes an order, as it was.
+    /// Removes and returns a multipart order, and updates the interface's totals.
     pub(crate) fn remove_order(&mut self, order: MessageId) -> Option<Order> {
         let order = self.rare.orders.remove(&order)?;
         self.rare.order_bytes -= order.bytes;
@@ -87,7 +88,7 @@ impl Order {
         }
     }
 
-    /// The items' keys in the order in which they came.
+    /// Returns the items with their keys, in arrival order.
     #[must_use]
     pub fn in_order(&self) -> Vec<(&str, &OrderItem)> {
         let mut items: Vec<_> = self

@@ -1,17 +1,20 @@
-//! Indexes the messages with a key that were made from others, such as redrives.
+//! Indexes of the copies that have a key, such as redrives.
 //!
-//! Only these can stand behind a later origin of their key. With the indexes, release and screening find out whether a
-//! message would overtake one, without scanning a window or backlog of millions.
+//! Only a copy can be queued behind a message with the same key and a later origin. With these indexes, release and the
+//! per-destination key checks (*screening*) can tell whether a message would overtake such a copy, without scanning a
+//! window or backlog of millions.
 
 use super::{GivenUp, Interface, Slot, Status};
 use crate::config::OnFailure;
 use crate::ids::{DestinationNumber, MessageKey, Sequence};
 use crate::limits::SCREENED_AHEAD;
 
-/// Entries that one question looks at. If none of so many decides it, the answer is the one that keeps the order.
+/// The maximum number of index entries that one overtaking check examines. If more entries remain, the check
+/// conservatively reports that the message would overtake.
 const LOOKED_AT_MAX: usize = 2 * SCREENED_AHEAD as usize;
 
-/// An entry of such an index, within one class of messages.
+/// An entry in an index of copies that have a key, ordered by class, key, origin and sequence. `class` partitions the
+/// index, for example by destination.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reentered<C> {
     pub(crate) class: C,
@@ -35,7 +38,7 @@ impl<C: Copy> Reentered<C> {
         })
     }
 
-    /// The entries of a key whose origins are before `origin`.
+    /// Returns the range of index entries with this class and key whose origins are earlier than `origin`.
     fn before(class: C, key: &MessageKey, origin: Sequence) -> std::ops::Range<Self> {
         let at = |origin| Self {
             class,
@@ -48,7 +51,8 @@ impl<C: Copy> Reentered<C> {
 }
 
 impl Interface {
-    /// The entry among [`InterfaceExtras::made`](super::InterfaceExtras::made) of an unreleased message, if it has one.
+    /// Returns a message's entry for [`InterfaceExtras::unreleased_copies`](super::InterfaceExtras::unreleased_copies);
+    /// `None` unless the message is an unreleased copy with a key.
     pub(crate) fn made_as(&self, sequence: Sequence, slot: &Slot) -> Option<Reentered<bool>> {
         if slot.origin() == sequence || sequence <= self.watermark {
             return None;
@@ -56,7 +60,9 @@ impl Interface {
         Reentered::of(slot.is_second_delivery(), sequence, slot)
     }
 
-    /// The entry among [`InterfaceExtras::redelivered`](super::InterfaceExtras::redelivered) of a message, if it has one.
+    /// Returns a message's entry for
+    /// [`InterfaceExtras::destination_redrives`](super::InterfaceExtras::destination_redrives); `None` unless the
+    /// message has a key and redrives the dead letter of a destination that has not passed the message yet.
     pub(crate) fn redelivered_as(
         &self,
         sequence: Sequence,
@@ -71,7 +77,7 @@ impl Interface {
         }
     }
 
-    /// Adds a message to the indexes in which it belongs.
+    /// Adds a message to each index of copies in which it belongs.
     pub(crate) fn index_reentered(&mut self, sequence: Sequence, slot: &Slot) {
         if let Some(entry) = self.made_as(sequence, slot) {
             self.rare.made.insert(entry);
@@ -81,7 +87,8 @@ impl Interface {
         }
     }
 
-    /// Changes an unreleased message in a way that may move it within the indexes.
+    /// Runs `change` on an unreleased message, and updates the indexes of copies. Use this for any change that can
+    /// affect the message's index entries, such as a new key.
     pub(crate) fn change_made(&mut self, sequence: Sequence, change: impl FnOnce(&mut Slot)) {
         let made = |of: &Self| of.made_as(sequence, of.slot(sequence)?);
         let redelivered = |of: &Self| of.redelivered_as(sequence, of.slot(sequence)?);
@@ -109,7 +116,8 @@ impl Interface {
         }
     }
 
-    /// The unreleased messages of a key that were made from origins before `origin`.
+    /// Iterates over the unreleased copies with this key whose origins are earlier than `origin`. `second_deliveries`
+    /// selects either the copies that go to one destination without passing stages, or all the others.
     pub(crate) fn made_before(
         &self,
         second_deliveries: bool,
@@ -122,7 +130,8 @@ impl Interface {
         entries.filter_map(|entry| Some((entry.sequence, self.slot(entry.sequence)?)))
     }
 
-    /// True if the first unreleased message would overtake an earlier origin of its key, which stands behind it.
+    /// Returns true if releasing `head`, the first unreleased message, would overtake a copy with the same key and an
+    /// earlier origin that is queued behind `head`.
     pub(crate) fn overtakes(&self, head: &Slot) -> bool {
         if self.made.is_empty() || head.is_second_delivery() {
             return false;
@@ -133,13 +142,15 @@ impl Interface {
         let earlier = self.made_before(false, key, head.origin());
         any_or_too_many(earlier.map(|(_, slot)| match slot.status {
             Status::Pending | Status::Ready => true,
-            // A decision to skip it may be revised until it is released.
+            // A skipped message can still be delivered, because an operator may revise the skip until the message is
+            // released.
             Status::Failed(_) => !slot.given_up().is_some_and(GivenUp::is_final),
             Status::Filtered | Status::Cancelled | Status::Parked => false,
         }))
     }
 
-    /// True if a released message would overtake an earlier origin of its key that has re-entered for a destination.
+    /// Returns true if sending a released message to a destination would overtake a redrive for that destination with
+    /// the same key and an earlier origin.
     pub(crate) fn overtakes_for(
         &self,
         number: DestinationNumber,
@@ -168,7 +179,8 @@ impl Interface {
         config.is_some_and(|config| config.on_failure == OnFailure::HoldKey)
     }
 
-    /// True while released messages may have to be parked or moved to the tail for a destination before it gets them.
+    /// Returns true while a destination's released messages must be *screened* before sending: each may have to be
+    /// parked or moved to the tail to keep its key in order.
     pub(crate) fn screens(&self, number: DestinationNumber) -> bool {
         let has_redeliveries = || {
             let key = MessageKey::new(&[0]).expect("one byte is a key, and the lowest");
@@ -180,7 +192,8 @@ impl Interface {
             || !self.redelivered.is_empty() && self.holds_keys_for(number) && has_redeliveries()
     }
 
-    /// Where a destination has just begun to screen, lets what is released pass: it may have been sent already.
+    /// If a destination has just begun to need screening for held keys, starts the screening at the watermark. Messages
+    /// that are already released are exempt, because they may have been sent.
     pub(crate) fn screen_from_watermark(&mut self, number: DestinationNumber) {
         if self.screens(number) {
             self.set_screened(number, self.watermark);
@@ -193,7 +206,8 @@ impl Interface {
         self.touch_destination(number);
     }
 
-    /// The last sequence that may be sent to a destination: the watermark, unless its messages are screened for keys.
+    /// Returns the last sequence that may be sent to a destination. This is the watermark, unless the destination's
+    /// messages must first be screened for held keys; then it is the last screened sequence.
     #[must_use]
     pub fn sendable_through(&self, number: DestinationNumber) -> Sequence {
         if let Some(destination) = self.destination(number)

@@ -1,16 +1,17 @@
-//! The messages that open late rejections keep beyond their retention, from feature level 7 on.
+//! The messages that are kept beyond their retention period because of an open late rejection, from feature level 7 on.
 //!
-//! The destinations' lists say which rejections are open. They do not say whose body a copy shares, nor whether that
-//! was still stored when the rejection came, so each such message has a row.
+//! Each destination lists its open late rejections. Those lists do not record which origin's body a copy shares, or
+//! whether that body was still stored when the rejection arrived. Each such message therefore has its own row.
 
 use super::Interface;
 use crate::ids::Sequence;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Messages with a listed late rejection of any destination.
+/// The messages that have an open late rejection at any destination.
 #[derive(Clone, Debug)]
 pub struct RejectedMessages {
-    /// The origin whose bodies each one keeps, if any.
+    /// Maps each rejected message to the origin whose payloads and headers it keeps alive; `None` if those were already
+    /// deleted.
     by_sequence: BTreeMap<Sequence, Option<Sequence>>,
     by_origin: BTreeSet<(Sequence, Sequence)>,
 }
@@ -23,7 +24,7 @@ impl RejectedMessages {
         }
     }
 
-    /// Their sequences from this one on, ascending.
+    /// Iterates in ascending order over the rejected messages' sequences, starting at `from`.
     pub fn iter_from(&self, from: Sequence) -> impl Iterator<Item = Sequence> {
         self.by_sequence
             .range(from..)
@@ -34,12 +35,13 @@ impl RejectedMessages {
         self.by_sequence.contains_key(&sequence)
     }
 
-    /// True if one of them keeps the bodies of another message, from which it was made.
+    /// Returns true if the rejected message `sequence` is a copy that keeps its origin's payloads and headers alive.
     pub(crate) fn is_copy(&self, sequence: Sequence) -> bool {
         matches!(self.by_sequence.get(&sequence), Some(Some(origin)) if *origin != sequence)
     }
 
-    /// The origins whose bodies they keep, ascending and each once.
+    /// Iterates over the distinct origins whose payloads and headers are kept for late rejections, in ascending order
+    /// and starting at `from`.
     pub(crate) fn origins_from(&self, from: Sequence) -> impl Iterator<Item = Sequence> {
         let first_from = move |from| Some(self.by_origin.range((from, Sequence::ZERO)..).next()?.0);
         std::iter::successors(first_from(from), move |origin| first_from(origin.next()))
@@ -51,7 +53,7 @@ impl RejectedMessages {
             .extend(origin.map(|origin| (origin, sequence)));
     }
 
-    /// Returns the origin whose bodies it kept.
+    /// Removes a rejected message, and returns the origin whose payloads and headers the message kept alive, if any.
     pub(crate) fn remove(&mut self, sequence: Sequence) -> Option<Sequence> {
         let origin = self.by_sequence.remove(&sequence)??;
         self.by_origin.remove(&(origin, sequence));
@@ -60,8 +62,8 @@ impl RejectedMessages {
 }
 
 impl Interface {
-    /// The messages after a sequence whose records have outlived their retention, ascending: dead letters and open late
-    /// rejections. The search index may no longer have them.
+    /// Iterates in ascending order over the messages after `after` whose records are kept beyond the retention period:
+    /// dead letters and open late rejections. The search index may no longer contain these messages.
     pub fn outlived_after(&self, after: Sequence) -> impl Iterator<Item = Sequence> {
         let next = move |after: &Sequence| {
             let from = Sequence(after.0.checked_add(1)?);
@@ -77,7 +79,7 @@ impl Interface {
         std::iter::successors(next(&after), next)
     }
 
-    /// The sequence through which neither the retention nor a late rejection keeps a record.
+    /// Returns the sequence up to which all records have expired and none is kept for a late rejection.
     pub(super) fn unkept_through(&self) -> Sequence {
         let first = self.rejected_messages.iter_from(Sequence::ZERO).next();
         first.map_or(self.forgotten_through, |first| {

@@ -1,8 +1,9 @@
-//! Removed destinations that keep their numbers, from feature level 8 on.
+//! Placeholders for removed destinations, from feature level 8 on.
 //!
-//! Messages and dead letters name destinations by number. So a removed destination leaves a *placeholder* without a name,
-//! whose checkpoint follows the watermark. For example, removing `b` from `a, b, c` and adding `d` gives `a, -, c, d`.
-//! The placeholders go when a drained interface is renumbered: to reorder its destinations, or because no number is left.
+//! Messages and dead letters refer to destinations by number. A removed destination therefore leaves a nameless
+//! *placeholder*, whose checkpoint follows the watermark. For example, removing `b` from `a, b, c` and adding `d` gives
+//! `a, -, c, d`. The placeholders are dropped when a drained interface is renumbered, either to reorder its
+//! destinations or because no number is free.
 
 use super::{Destination, Interface, Slot, Status, destination_number};
 use crate::config::{DestinationConfig, InterfaceConfig};
@@ -10,7 +11,8 @@ use crate::ids::{DestinationNumber, DestinationSet, Sequence};
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
 
-/// The `since` of a placeholder: no message is for it.
+/// The value of `since` that marks the placeholder of a removed destination. No sequence is above this value, so no
+/// message goes to the placeholder.
 const NEVER: Sequence = Sequence(u64::MAX);
 
 impl DestinationConfig {
@@ -22,7 +24,8 @@ impl DestinationConfig {
 }
 
 impl InterfaceConfig {
-    /// Adds to the next configuration the placeholders with which every destination keeps its number, if that is possible.
+    /// Returns `config` with a placeholder for each removed destination, so that all other destinations keep their
+    /// current numbers. `None` below feature level 8, or if the destinations are reordered or no number is free.
     #[must_use]
     pub fn with_placeholders(&self, config: &Self, level: FeatureLevel) -> Option<Self> {
         if level < FeatureLevel::V8 {
@@ -43,7 +46,7 @@ impl InterfaceConfig {
         })
     }
 
-    /// Its destinations without the placeholders.
+    /// Iterates over the configured destinations, skipping the placeholders of removed ones.
     pub fn named_destinations(&self) -> impl Iterator<Item = &DestinationConfig> {
         self.destinations
             .iter()
@@ -71,14 +74,14 @@ impl Destination {
 }
 
 impl Interface {
-    /// Its destinations with their numbers, without the placeholders.
+    /// Iterates over the destinations with their numbers, skipping the placeholders of removed ones.
     pub fn numbered_destinations(&self) -> impl Iterator<Item = (DestinationNumber, &Destination)> {
         let all = self.destinations.iter().enumerate();
         all.filter(|(_, destination)| !destination.is_removed())
             .map(|(index, destination)| (destination_number(index), destination))
     }
 
-    /// The set of the destinations that it has.
+    /// Returns the set of the interface's destinations, excluding the placeholders of removed ones.
     #[must_use]
     pub fn all_destinations(&self) -> DestinationSet {
         self.numbered_destinations()
@@ -86,7 +89,7 @@ impl Interface {
             .collect()
     }
 
-    /// The destinations that it has, and that a configuration lacks.
+    /// Returns the current destinations that an update to `config` would remove.
     pub(crate) fn removed_by(&self, config: &InterfaceConfig) -> DestinationSet {
         let numbers = self.all_destinations().numbers();
         numbers
@@ -106,7 +109,8 @@ impl Interface {
             .sum()
     }
 
-    /// True for a released message that nobody gets, because its destinations were removed while it waited for them.
+    /// Returns true if a released message reaches no destination, because all its destinations were removed before they
+    /// received it.
     pub(crate) fn is_dropped(&self, sequence: Sequence, slot: &Slot) -> bool {
         let mut has_lost_one = false;
         for (index, destination) in self.destinations.iter().enumerate() {
@@ -122,8 +126,9 @@ impl Interface {
         has_lost_one && slot.status == Status::Ready && sequence <= self.watermark
     }
 
-    /// True for a message that is ready, and was routed only to destinations that have been removed since.
-    /// A copy that an operator made for those destinations is dropped with them instead.
+    /// Returns true if a READY message was routed only to destinations that have since been removed. Such a message
+    /// fails at its release. The result is false for a copy that an operator made for those destinations, which is
+    /// dropped instead.
     #[inline]
     pub(crate) fn is_stranded(&self, slot: &Slot) -> bool {
         let is_removed = |number: DestinationNumber| {

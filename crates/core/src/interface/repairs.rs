@@ -1,4 +1,4 @@
-//! What an interface remembers of its repairs, and the copies of messages that a repair can withdraw or move.
+//! The repair state of an interface, and the undelivered messages that a repair can withdraw or move.
 
 use super::{Destination, GivenUp, Interface, OperatorHold, Status};
 use crate::command::RepairBasis;
@@ -7,113 +7,125 @@ use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a repair's hold is displayed. At feature level 6 it is an operator hold with this reason.
+/// The reason that is displayed for a repair hold. At feature level 6, a repair hold is stored as an operator hold with
+/// this reason.
 pub const REPAIR_HOLD_REASON: &str = "unfinished repair";
-/// The reason in the history of a repeat that was canceled without an operator.
+/// The reason in a message's history when apply cancels a repair's resend, because the redrive that the resend was
+/// meant to follow has failed again.
 pub const NEEDLESS_REPEAT: &str = "the redrive that it was to follow has failed again";
 
 /// The repairs of an interface. Since feature level 6.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repairs {
-    /// The last [`REPAIRS_REMEMBERED`](crate::limits::REPAIRS_REMEMBERED) that have ended, oldest first.
+    /// The last [`REPAIRS_REMEMBERED`](crate::limits::REPAIRS_REMEMBERED) finished repairs, oldest first.
     pub finished: Vec<RepairProgress>,
-    /// The one that has begun and not ended. Nothing is released or delivered meanwhile.
+    /// The repair that has begun but not ended, if any. Nothing is released or delivered during that repair.
     pub unfinished: Option<Box<UnfinishedRepair>>,
-    /// True once a stage has changed a message's key. The key of a message that runs its stages is then unknown.
+    /// True once any stage has changed a message's key. From then on, the final key of a message that is still in its
+    /// stages is unknown.
     pub stages_set_keys: bool,
-    /// The last message that was unfinished when the level was raised. Stages may have set the keys through it.
+    /// The last message that was unfinished when the cluster reached feature level 6. Lower levels did not record
+    /// whether stages set keys, so any message up to this sequence may have a key from a stage.
     pub keys_unknown_through: Sequence,
-    /// By destination, when more late rejections were last dismissed than it lists. Their histories do not show that.
+    /// For each destination name, the last time that an operator dismissed all late rejections while there were more
+    /// than the destination can list. The unlisted messages' histories do not show that dismissal.
     pub all_dismissed_at: BTreeMap<String, WallTime>,
-    /// The origins and sequences of copies whose late rejections wait for a replacement.
+    /// The (origin, sequence) pairs of copies that have an open late rejection, which closes when a repair's newer copy
+    /// is delivered.
     pub rejected_copies: BTreeSet<(Sequence, Sequence)>,
-    /// Since feature level 7; the row's extension.
+    /// The state of repairs that are stored or await their check. Since feature level 7, and stored in the row's
+    /// extension.
     #[serde(skip)]
     pub open: OpenRepairs,
 }
 
-/// The life of repairs before and after they append their copies.
+/// The state of repairs before they begin to append copies and after they have finished appending.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenRepairs {
-    /// The one that is confirmed, and has not begun here.
+    /// The repair that an operator has confirmed, but that has not begun on this interface.
     pub stored: Option<Box<StoredRepair>>,
-    /// Lasts until it finds no difference, or an operator accepts what it has found. Further repairs join it.
+    /// The open comparison of the repairs' results with their previews. The check stays open until the leader finds no
+    /// difference or an operator accepts the differences. Later repairs join an open check.
     pub check: Option<Box<RepairCheck>>,
-    /// The id of the last one that was abandoned halfway. Its command may still be running.
+    /// The id of the last repair that was abandoned halfway. The operator's command may still be running, so apply
+    /// refuses further parts with this id.
     pub abandoned: Option<String>,
 }
 
-/// One interface's part of a repair of many.
+/// A confirmed repair that is stored on an interface before it begins there. One repair can span many interfaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredRepair {
-    /// Its id.
+    /// The repair's id.
     pub id: String,
-    /// When it was stored.
+    /// The time at which the repair was stored.
     pub since: WallTime,
-    /// Its encoded request, which has no contents. Apply does not read it.
+    /// The encoded repair request, which contains no message contents. Apply does not interpret these bytes.
     pub request: Vec<u8>,
 }
 
-/// The comparison of what has become of a repair's copies with what its preview announced.
+/// The comparison of what actually happened to a repair's copies with what the repair's preview announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairCheck {
-    /// When it was opened.
+    /// The time at which the check was opened.
     pub since: WallTime,
-    /// The first and last sequences of runs that contain the copies.
+    /// The inclusive (first, last) ranges of sequences that contain the copies to check.
     pub runs: Vec<(Sequence, Sequence)>,
-    /// The leader compares once this sequence is released.
+    /// The leader runs the check once this sequence is released.
     pub waits_for: Sequence,
-    /// The log index of the last change to the messages. A verdict or an acceptance counts only if it names this.
+    /// The log index of the last change that affects the check. A verdict or an acceptance is valid only if it carries
+    /// this revision.
     pub revision: u64,
-    /// True if `verdict` is about that revision.
+    /// True if `verdict` was computed for the current `revision`.
     pub is_current: bool,
-    /// The last origin that an abandoned repair had dealt with.
+    /// If a repair was abandoned halfway, the last origin that it had processed.
     pub abandoned_after: Option<Sequence>,
-    /// What the leader found last.
+    /// The leader's most recent verdict.
     pub verdict: RepairVerdict,
 }
 
 /// The result of a [`RepairCheck`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairVerdict {
-    /// The number of differences at each destination that has any.
+    /// Maps the name of each destination that has differences to their number.
     pub counts: BTreeMap<String, u64>,
-    /// An encoded list of the first ones. Apply does not read it.
+    /// An encoded list of the first differences. Apply does not interpret these bytes.
     pub differences: Vec<u8>,
 }
 
-/// A repair has stopped the deliveries to a destination.
+/// Records that a repair has stopped the deliveries to a destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairHold {
-    /// How it is shown.
+    /// The start time and reason, in the form of an operator hold for display.
     pub hold: OperatorHold,
-    /// True if it lasts until the check has passed, and not only while copies are appended.
+    /// True if the hold lasts until the repair's check has passed; false if it lasts only while copies are being
+    /// appended.
     pub awaits_check: bool,
 }
 
 /// What a repair has done so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairProgress {
-    /// Its id.
+    /// The repair's id.
     pub id: String,
-    /// The digest of the preview that was confirmed.
+    /// The digest of the preview that the operator confirmed.
     pub preview: String,
-    /// The last origin that it has dealt with.
+    /// The last origin that the repair has processed.
     pub through_origin: Sequence,
-    /// Number of selected messages that it has appended.
+    /// The number of operator-selected messages that the repair has appended or redriven so far.
     pub messages: u64,
-    /// For each destination, the first sequence of those and their number.
+    /// For each destination, the first new sequence and the number of the operator-selected messages that the repair
+    /// sends there.
     pub destinations: BTreeMap<DestinationNumber, (Sequence, u64)>,
 }
 
-/// A repair that takes several commands.
+/// A repair that takes several commands, and has begun but not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedRepair {
-    /// What it has done so far.
+    /// The progress of the commands applied so far.
     pub progress: RepairProgress,
-    /// The last sequence when it began.
+    /// The interface's last sequence when the repair began.
     pub began_after: Sequence,
-    /// Its encoded request, which has no contents. Apply does not read it.
+    /// The encoded repair request, which contains no message contents. Apply does not interpret these bytes.
     pub request: Vec<u8>,
 }
 
@@ -132,7 +144,8 @@ impl Repairs {
         },
     };
 
-    /// True while no record or payload of the interface expires, because an open repair may need any of them.
+    /// Returns true if the expiry of the interface's records and payloads is suspended, because an open repair may need
+    /// any of them.
     pub(crate) fn keep_messages(&self, level: FeatureLevel) -> bool {
         level >= FeatureLevel::V7 && (self.current().is_some() || self.open.check.is_some())
     }
@@ -147,39 +160,40 @@ impl Repairs {
         Some((&stored.id, &stored.request))
     }
 
-    /// The repair with an id, if it has ended.
+    /// Returns the result of the finished repair with this id, if the interface still remembers that repair.
     #[must_use]
     pub fn finished(&self, id: &str) -> Option<&RepairProgress> {
         self.finished.iter().find(|repair| repair.id == id)
     }
 }
 
-/// A copy of a message that can still be delivered.
+/// A version of a message that has not been delivered but still can be, and that a repair may therefore withdraw or
+/// move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaitingCopy {
-    /// Its sequence, and the destination if it waits for that one alone.
+    /// The version's sequence, with a destination if the version waits for only that destination.
     pub at: DeadLetterKey,
-    /// Its contents.
+    /// Identifies the version's payload and headers in the store.
     pub body: BodyId,
-    /// Where it waits.
+    /// The state in which the version waits.
     pub place: WaitingPlace,
 }
 
-/// Where a copy of a message waits.
+/// The state in which an undelivered version of a message waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitingPlace {
-    /// In a stage, or for its release.
+    /// The message is in a stage or waits to be released.
     Unreleased,
-    /// For its destination's acknowledgment.
+    /// The message is released and waits for the destination's acknowledgment.
     Released,
-    /// Behind a key hold.
+    /// The message is parked by a key hold.
     Parked,
-    /// As a dead letter, for a redrive.
+    /// The message is a dead letter and waits for a redrive.
     Failed,
 }
 
 impl Interface {
-    /// True if the leader has to compare the result of a repair now.
+    /// Returns true if the leader must now compare a repair's result with its preview.
     #[must_use]
     pub fn is_repair_check_due(&self) -> bool {
         self.repairs.open.check.as_ref().is_some_and(|check| {
@@ -190,7 +204,8 @@ impl Interface {
         })
     }
 
-    /// The hold that a repair has on one of its destinations, at any feature level.
+    /// Returns a destination's repair hold, if any. At feature level 6, that hold is one of the destination's operator
+    /// holds.
     #[must_use]
     pub fn repair_hold<'a>(&self, destination: &'a Destination) -> Option<&'a OperatorHold> {
         if let Some(repair) = &destination.extension.repair_hold {
@@ -204,7 +219,8 @@ impl Interface {
             .find(|hold| hold.reason == REPAIR_HOLD_REASON)
     }
 
-    /// The holds of one of its destinations that an operator can end.
+    /// Iterates over a destination's operator holds, excluding the one that represents a repair hold at feature level
+    /// 6.
     pub fn holds_of_operators<'a>(
         &self,
         destination: &'a Destination,
@@ -217,7 +233,7 @@ impl Interface {
             .filter(move |hold| of_repair.is_none_or(|other| !std::ptr::eq(*hold, other)))
     }
 
-    /// The counters on which a plan that is made now is based.
+    /// Returns the current counters to put into a repair plan, so that apply can detect when the plan has become stale.
     #[must_use]
     pub fn repair_basis(&self) -> RepairBasis {
         RepairBasis {
@@ -227,7 +243,7 @@ impl Interface {
         }
     }
 
-    /// True if an unfinished message may have, or get, a key from a stage.
+    /// Returns true if a stage may have set, or may still set, the key of an unfinished message.
     #[must_use]
     pub fn may_have_keys_of_stages(&self) -> bool {
         self.repairs.stages_set_keys || self.finished_through() < self.repairs.keys_unknown_through
@@ -239,7 +255,8 @@ impl Interface {
         self.edits.get(&origin).copied().unwrap_or(0)
     }
 
-    /// The copy that waits under a sequence for one destination, or for all of its destinations together.
+    /// Returns the undelivered version of a message at `at`, which names a sequence and either one destination or all
+    /// of them. `None` if nothing there can still be delivered.
     #[must_use]
     pub fn waiting_copy(&self, at: DeadLetterKey) -> Option<WaitingCopy> {
         let copy = |body, place| WaitingCopy { at, body, place };

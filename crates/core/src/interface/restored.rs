@@ -1,7 +1,8 @@
-//! What restores leave in an interface: branch points, holds, and receivers that are ahead.
+//! The state that restores leave in an interface: branch points, restore holds, and receivers that are ahead.
 //!
-//! Both histories have the same outcomes up to a branch point, so a receiver's position from an earlier incarnation
-//! counts only that far. The data is one boxed row, which an interface that was never restored does not have.
+//! The old and new histories have the same outcomes up to a branch point, so a receiver's position from an earlier
+//! incarnation counts only up to that point. The data is one boxed row, which is absent if the interface was never
+//! restored.
 
 use super::{Destination, Interface, Stopwatch};
 use crate::ids::{BodyId, ClusterTime, Epoch, Incarnation, MessageId, ProducerSession, Sequence};
@@ -9,75 +10,84 @@ use crate::limits::STEPS_PER_ENTRY;
 use crate::remembered::DERIVED;
 use serde::{Deserialize, Serialize};
 
-/// The state of an interface that has been restored at least once, or was copied from a template under a restore hold.
+/// The restore-related state of an interface: branch points and restore holds. An interface has this state if it was
+/// restored at least once, or was created from a template that had a restore hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
-    /// One for each earlier incarnation of the interface, oldest first.
+    /// The branch point of each earlier incarnation of the interface, oldest first.
     pub branches: Vec<Branch>,
-    /// True while stages and deliveries are held.
+    /// True while a restore hold stops the stages and deliveries.
     pub delivery_held: bool,
-    /// Runs while ingest is not held. Orders expire by it.
+    /// The clock by which multipart orders expire. The clock is stopped while a restore hold stops ingest.
     pub ingest_clock: Stopwatch,
-    /// Until this time senders may resend what the last restore lost, so deduplication forgets nothing for its age.
+    /// The end of the period in which senders may resend what the last restore lost. Until then, deduplication expires
+    /// nothing by age.
     pub resends_until: ClusterTime,
-    /// Number of messages that were known at the last restore. Until `resends_until` at least so many are remembered.
+    /// The number of messages that deduplication knew at the last restore. Until `resends_until`, at least that many
+    /// finished messages are remembered.
     pub known_messages: u64,
-    /// Sequences of the lost history that surviving sessions name as received; one for each of the last few sessions.
+    /// For each of the last few producer sessions that outlived a restore, the sequence from the lost history that the
+    /// session still reports as its last response. Apply ignores that value when the session reports it.
     pub received_before: Vec<(ProducerSession, Sequence)>,
-    /// The earlier incarnations that had several histories. Their positions say nothing about this one. Since feature
-    /// level 6, and stored as the row's extension.
+    /// The earlier incarnations that have forked. A receiver's position from such an incarnation says nothing about the
+    /// current history. Since feature level 6, and stored in the row's extension.
     #[serde(skip)]
     pub forked: Vec<Incarnation>,
 }
 
-/// Where an interface stood when a restore ended one of its incarnations.
+/// The point up to which an interface's histories before and after one restore agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Branch {
     /// The incarnation that ended.
     pub incarnation: Incarnation,
-    /// The release watermark, which is the branch point: both histories have the same outcomes through it.
+    /// The watermark at the branch point. The old and new histories have the same outcomes up to this sequence.
     pub watermark: Sequence,
-    /// Both histories have the same messages through this sequence. A recovery may have kept later ones.
+    /// The old and new histories have the same messages up to this sequence. A recovery may have kept later messages
+    /// too.
     pub last_sequence: Sequence,
 }
 
-/// What a destination's receiver has beyond the checkpoint. Since feature level 3.
+/// Tracks the messages that a destination's receiver already has beyond the checkpoint. Since feature level 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
-    /// Messages through this sequence count as acknowledged without being sent; 0 once the checkpoint is there.
+    /// Messages up to this sequence count as acknowledged without being sent. The value is reset to 0 once the
+    /// checkpoint reaches it.
     pub received_through: Sequence,
-    /// The last position that held the destination.
+    /// The last receiver position that caused a position hold by being ahead of the restored cluster.
     pub ahead: Option<ReceiverAhead>,
 }
 
-/// A position from a history that the cluster has lost.
+/// A receiver's position that is ahead of the cluster, because it is from a history that a restore has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiverAhead {
     /// The position's incarnation.
     pub incarnation: Incarnation,
     /// The position's sequence.
     pub sequence: Sequence,
-    /// Where that incarnation ended; `None` if it has forked or is not an ancestor, so that the position says nothing.
+    /// The branch point at which the position's incarnation ended. `None` if that incarnation has forked or is not an
+    /// ancestor of the current one, so that the position cannot be interpreted.
     pub branch: Option<Branch>,
-    /// True once an operator has ended the hold.
+    /// True once an operator has ended the position hold.
     pub is_decided: bool,
 }
 
 impl ReceiverAhead {
-    /// Number of sequences that the receiver has seen beyond the branch point; 0 without a branch.
+    /// Returns the number of sequences that the receiver has seen beyond the branch point; 0 if the branch point is
+    /// unknown.
     #[must_use]
     pub fn beyond(&self) -> u64 {
         let beyond = |branch: Branch| self.sequence.0.saturating_sub(branch.watermark.0);
         self.branch.map_or(0, beyond)
     }
 
-    /// Number of those that the cluster still has, as the same messages under the same sequences.
+    /// Returns how many of the receiver's sequences beyond the branch point the cluster still has, as the same
+    /// messages.
     #[must_use]
     pub fn kept(&self) -> u64 {
         self.beyond().saturating_sub(self.lost())
     }
 
-    /// Number of those that the cluster has lost.
+    /// Returns how many of the receiver's sequences beyond the branch point the cluster has lost.
     #[must_use]
     pub fn lost(&self) -> u64 {
         let lost = |branch: Branch| self.sequence.0.saturating_sub(branch.last_sequence.0);
@@ -86,28 +96,31 @@ impl ReceiverAhead {
 }
 
 impl Destination {
-    /// The position for which the destination is held, until an operator decides.
+    /// Returns the receiver's position while the destination is under a position hold, because the receiver is ahead of
+    /// the restored cluster.
     #[must_use]
     pub fn ahead(&self) -> Option<&ReceiverAhead> {
         let ahead = self.extension.receiver.ahead.as_ref();
         ahead.filter(|ahead| !ahead.is_decided)
     }
 
-    /// The sequence through which the receiver has everything, while that is beyond the checkpoint.
+    /// Returns the sequence up to which the receiver already has every message, if that sequence is beyond the
+    /// checkpoint.
     #[must_use]
     pub fn received_through(&self) -> Option<Sequence> {
         let through = self.extension.receiver.received_through;
         (through > self.checkpoint).then_some(through)
     }
 
-    /// Sets the time before which nothing is sent. The hold of a receiver that is ahead or behind stays.
+    /// Sets the time before which nothing is sent. Does nothing while the destination is held because its receiver is
+    /// ahead or behind.
     pub(crate) fn suspend_until(&mut self, until: ClusterTime) {
         if !self.is_out_of_step() {
             self.suspended_until = until;
         }
     }
 
-    /// Ends a pause or a hold, except that of a receiver that is ahead or behind.
+    /// Ends the destination's pause or hold, unless the destination is held because its receiver is ahead or behind.
     #[inline]
     pub(crate) fn end_suspension(&mut self, now: ClusterTime) {
         if self.suspended_until > now {
@@ -117,7 +130,7 @@ impl Destination {
 }
 
 impl Interface {
-    /// Where each of its earlier incarnations ended, oldest first.
+    /// Returns the branch point of each earlier incarnation of the interface, oldest first.
     #[must_use]
     pub fn branches(&self) -> &[Branch] {
         self.restored
@@ -125,7 +138,8 @@ impl Interface {
             .map_or(&[], |restored| &restored.branches)
     }
 
-    /// The last sequence of the current history that a position covers.
+    /// Translates a receiver's position into the current history, and returns the last sequence that the position
+    /// covers. A position from an earlier incarnation is capped at that incarnation's branch point.
     #[must_use]
     pub fn shared_through(&self, incarnation: Incarnation, sequence: Sequence) -> Sequence {
         if incarnation == self.incarnation {
@@ -138,7 +152,8 @@ impl Interface {
         sequence.min(branch.map_or(Sequence::ZERO, |branch| branch.watermark))
     }
 
-    /// True if a position lacks an acknowledged message, and the destination is not held for its position yet.
+    /// Returns true if a receiver's stored position is below the destination's last acknowledged message, and the
+    /// destination is not already held for being ahead or behind.
     #[must_use]
     pub fn is_behind(
         &self,
@@ -150,7 +165,7 @@ impl Interface {
             && self.shared_through(incarnation, sequence) < destination.last_acknowledged
     }
 
-    /// True from a restore until its holds have ended and its senders have had their time to resend.
+    /// Returns true from a restore until the restore holds have ended and the senders' period for resending has passed.
     #[must_use]
     pub fn is_newly_restored(&self, now: ClusterTime) -> bool {
         self.is_held() || self.awaits_resends(now).is_some()
@@ -162,7 +177,8 @@ impl Interface {
         restored.is_some_and(|restored| restored.forked.contains(&incarnation))
     }
 
-    /// True while a destination is held by the restore of a forked incarnation, or by a position of one.
+    /// Returns true while a destination is held because of a fork: either a forked incarnation was restored, or the
+    /// receiver's position is from a forked incarnation.
     #[must_use]
     pub fn is_held_after_fork(&self, destination: &Destination) -> bool {
         let ended = if self.is_delivery_held() {
@@ -176,14 +192,14 @@ impl Interface {
                 .is_some_and(|ahead| self.has_forked(ahead.incarnation))
     }
 
-    /// True from a restore until an operator lets it accept new messages and orders.
+    /// Returns true while a restore hold keeps the interface from accepting new messages and multipart orders.
     #[must_use]
     pub fn is_ingest_held(&self) -> bool {
         let restored = self.restored.as_deref();
         restored.is_some_and(|restored| restored.ingest_clock.is_stopped())
     }
 
-    /// True from a restore until an operator lets its stages and deliveries go on.
+    /// Returns true while a restore hold stops the interface's stages and deliveries.
     #[must_use]
     pub fn is_delivery_held(&self) -> bool {
         self.restored
@@ -191,19 +207,19 @@ impl Interface {
             .is_some_and(|restored| restored.delivery_held)
     }
 
-    /// True while its ingest or its delivery is held.
+    /// Returns true while the interface has a restore hold on ingest or on delivery.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.is_ingest_held() || self.is_delivery_held()
     }
 
-    /// True while nothing is assigned because it is paused or held.
+    /// Returns true while no work is assigned, because the interface is paused or a restore hold stops its stages.
     #[must_use]
     pub fn is_work_stopped(&self) -> bool {
         self.config.paused || self.is_delivery_held()
     }
 
-    /// True if deliveries may be sent to one of its destinations at `now`.
+    /// Returns true if deliveries may be sent to `destination` at `now`.
     #[must_use]
     pub fn sends_to(&self, destination: &Destination, now: ClusterTime) -> bool {
         destination.is_open(now)
@@ -211,15 +227,16 @@ impl Interface {
             && destination.received_through().is_none()
     }
 
-    /// The time by which its orders expire: cluster time, less the time for which its ingest was held.
+    /// Returns the time on the clock by which multipart orders expire: cluster time minus the time that ingest has
+    /// spent under a restore hold.
     #[must_use]
     pub fn order_time(&self, now: ClusterTime) -> ClusterTime {
         let restored = self.restored.as_deref();
         restored.map_or(now, |restored| ClusterTime(restored.ingest_clock.at(now.0)))
     }
 
-    /// The incarnation in which a body was accepted, or made by an edit. Idempotency keys are derived from it, so a
-    /// restore changes none of them, and no key of a lost history is used for other contents.
+    /// Returns the incarnation in which a body was ingested or created by an edit. Idempotency keys are derived from
+    /// this value, so a restore changes no existing key, and no key from a lost history is reused for other contents.
     #[must_use]
     pub fn incarnation_of(&self, body: BodyId) -> Incarnation {
         let mut branches = self.branches().iter();
@@ -231,8 +248,8 @@ impl Interface {
         edited.map_or(accepted.incarnation, |(_, incarnation)| *incarnation)
     }
 
-    /// The last message that a producer sent, with the id under which it was sent. `None` if deduplication no longer
-    /// knows it: then only the records in the store do.
+    /// Returns the sequence of the last message that a producer sent, and the id under which it was sent. `None` if
+    /// deduplication no longer has that message in memory, in which case only the stored records have it.
     #[must_use]
     pub fn last_message(&self) -> Option<(Sequence, MessageId)> {
         let sent = |sequence: Sequence| {
@@ -254,7 +271,8 @@ impl Interface {
         known.map(Sequence).find_map(sent)
     }
 
-    /// True if the message that was delivered under this epoch and sequence belongs to a lost history.
+    /// Returns true if the delivery with this epoch and sequence was made in a history that a restore has lost, so the
+    /// sequence may now belong to another message.
     pub(crate) fn is_lost_delivery(&self, epoch: Epoch, sequence: Sequence) -> bool {
         let mut branches = self.branches().iter();
         let branch = branches.rfind(|branch| branch.incarnation.first_epoch() <= epoch);
@@ -264,21 +282,22 @@ impl Interface {
             })
     }
 
-    /// The restore after which senders may still resend.
+    /// Returns the restore state while senders may still resend what the last restore lost; `None` outside that period.
     pub(crate) fn awaits_resends(&self, now: ClusterTime) -> Option<&Restored> {
         self.restored
             .as_deref()
             .filter(|restored| now < restored.resends_until)
     }
 
-    /// Number of messages that were known at the last restore. So many may be remembered beyond `dedup_messages`, since
-    /// senders resend them all.
+    /// Returns the number of messages that deduplication knew at the last restore. Senders may resend all of them, so
+    /// that many may be remembered even if this exceeds `dedup_messages`.
     #[must_use]
     pub fn known_at_restore(&self) -> u64 {
         self.restored.as_ref().map_or(0, |it| it.known_messages)
     }
 
-    /// The time by which deduplication measures ages. While senders may resend, nothing is old.
+    /// Returns the time against which deduplication measures the age of its entries. While senders may resend after a
+    /// restore, the result is 0, so that nothing expires.
     pub(crate) fn dedup_time(&self, now: ClusterTime) -> ClusterTime {
         self.awaits_resends(now).map_or(now, |_| ClusterTime(0))
     }

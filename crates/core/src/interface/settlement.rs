@@ -1,26 +1,28 @@
-//! How a destination was done with a message: who decided, what the receiver replied, and how often it was sent.
+//! Settlements, which record how the delivery of a message to a destination ended: who decided, what the receiver
+//! replied, and how often the message was sent.
 //!
-//! All of it exists from feature level 5 on. A settlement is in the message's slot and then in its record, so it costs
-//! no row. An interface with one destination needs none for a plain acknowledgment: the record's time says it all.
+//! Settlements exist from feature level 5 on. A settlement is stored in the message's slot and later in its record, so
+//! it needs no row of its own. On an interface with one destination, a plain acknowledgment needs no settlement,
+//! because the record's finish time implies it.
 
 use super::{AwaitedReplies, Destination, Details, Slot, TryKind};
 use crate::ids::{DestinationNumber, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 
-/// Who or what ended a destination's work on a message.
+/// Who or what ended the delivery of a message to a destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decider {
-    /// The receiver, as its consumer has reported.
+    /// The receiver replied, as reported by the consumer.
     Receiver,
-    /// The consumer, without a reply of the receiver.
+    /// The consumer decided without a reply from the receiver.
     Consumer,
-    /// The position that the receiver had stored.
+    /// The receiver's stored position showed that it already had the message.
     StoredPosition,
-    /// An operator.
+    /// An operator decided, for example by skipping or canceling the message.
     Operator,
-    /// The destination's `max_attempts` or `max_losses`.
+    /// The destination's `max_attempts` or `max_losses` was reached.
     AttemptLimit,
-    /// The end of a timed hold.
+    /// A timed failure hold expired.
     TimeLimit,
 }
 
@@ -30,22 +32,22 @@ pub enum ReplyKind {
     /// There was no reply.
     #[default]
     None,
-    /// It has taken the message.
+    /// The receiver accepted the message.
     Accepted,
-    /// It may take the message later.
+    /// The receiver reported a transient error, and may accept the message later.
     Error,
-    /// It will never take the message.
+    /// The receiver permanently rejected the message.
     Rejected,
-    /// It is out of service.
+    /// The receiver reported that it is out of service.
     Unavailable,
 }
 
 /// The attempts to deliver one message to one destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
-    /// Attempts that may have reached the receiver.
+    /// The number of attempts that may have reached the receiver.
     pub sent: u32,
-    /// The reply to the last of them.
+    /// The receiver's reply to the last attempt.
     pub reply: ReplyKind,
 }
 
@@ -63,21 +65,22 @@ impl Attempts {
     }
 }
 
-/// How one destination was done with a message.
+/// Records how the delivery of one message to one destination ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settlement {
-    /// The destination, by the number that it had then.
+    /// The destination, by the number that it had when the delivery ended.
     pub destination: DestinationNumber,
-    /// Who decided.
+    /// Who or what ended the delivery.
     pub by: Decider,
-    /// The attempts until then.
+    /// The delivery attempts up to the decision.
     pub attempts: Attempts,
     /// Time of the decision.
     pub at: WallTime,
 }
 
 impl Settlement {
-    /// That of a message which was acknowledged without any setback.
+    /// Returns the settlement of a message that was acknowledged without any failed attempt. The message counts as sent
+    /// once and accepted, or as never sent if an operator marked it as received.
     #[must_use]
     pub const fn at_once(destination: DestinationNumber, by: Decider, at: WallTime) -> Self {
         let (sent, reply) = match by {
@@ -93,51 +96,57 @@ impl Settlement {
     }
 }
 
-/// What a record says of the destinations for which it lists no settlement.
+/// How to interpret a finished message's record for a destination that has no explicit settlement in the record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unlisted {
-    /// The message finished below feature level 5.
+    /// The message finished below feature level 5, when no settlements were recorded.
     #[default]
     NotRecorded,
-    /// They did not get the message, or got it below feature level 5.
+    /// A destination without a settlement either did not get the message, or got it below feature level 5.
     Unknown,
-    /// There was one destination. If it got the message, it acknowledged it when the message finished.
+    /// The interface had one destination. If the message went there, the receiver acknowledged it at the time when the
+    /// message finished.
     Acknowledged,
 }
 
-/// What a destination keeps for the settlements of its messages.
+/// A destination's bookkeeping of its receiver's replies: the data for pending settlements, and the open late and
+/// unmatched rejections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationReplies {
-    /// The attempts at checkpoint + 1, once there was one.
+    /// The attempts to deliver the head (checkpoint + 1); `None` before the first recorded attempt.
     pub head: Option<Attempts>,
-    /// Acknowledgments whose messages are not all settled yet, each with its last sequence, oldest first.
+    /// The acknowledgments whose messages do not all have a settlement yet because the step budget ran out, oldest
+    /// first. Each entry is (last sequence, decider, time).
     pub unsettled: Vec<(Sequence, Decider, WallTime)>,
-    /// True if the mark of what the receiver has is its own stored position, and not an operator's.
+    /// True if the destination's `received_through` mark came from the receiver's stored position; false if an operator
+    /// set the mark.
     pub mark_is_position: bool,
-    /// Rejections after the delivery that no operator has dealt with, oldest first.
+    /// The open late rejections, oldest first, each as the message's sequence and the time of the rejection.
     pub late: Vec<(Sequence, WallTime)>,
-    /// Number of those beyond [`LATE_REJECTIONS_MAX`](crate::limits::LATE_REJECTIONS_MAX).
+    /// The number of open late rejections that are only counted, because the list had reached
+    /// [`LATE_REJECTIONS_MAX`](crate::limits::LATE_REJECTIONS_MAX).
     pub late_unlisted: u64,
-    /// Code and text of the newest.
+    /// The reply code and text of the newest late rejection.
     pub late_reason: String,
-    /// Since feature level 6. A row has it only where it is not the default.
+    /// The open rejections that match no message. Since feature level 6, and stored only if present.
     #[serde(skip)]
     pub unmatched: Option<Box<UnmatchedRejections>>,
-    /// Since feature level 7. A row has it only where it is not the default.
+    /// The delivered messages that await a later reply. Since feature level 7, and stored only if present.
     #[serde(skip)]
     pub awaited: Option<Box<AwaitedReplies>>,
 }
 
-/// A receiver's rejections that match no message, and that no operator has dealt with.
+/// A receiver's rejections that could not be matched to any message, and that no operator has dismissed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnmatchedRejections {
-    /// Their number.
+    /// The number of open unmatched rejections.
     pub count: u64,
-    /// Time of the first.
+    /// The time of the first unmatched rejection.
     pub since: WallTime,
-    /// Code and text of the newest.
+    /// The reply code and text of the newest unmatched rejection.
     pub reason: String,
-    /// Ids of the last [`UNMATCHED_IDS_MAX`](crate::limits::UNMATCHED_IDS_MAX), oldest first.
+    /// The ids of the last [`UNMATCHED_IDS_MAX`](crate::limits::UNMATCHED_IDS_MAX) rejections, oldest first, so that a
+    /// repeated report is counted only once.
     pub ids: Vec<u64>,
 }
 
@@ -169,7 +178,8 @@ impl DestinationReplies {
 }
 
 impl Destination {
-    /// The attempts at checkpoint + 1. Those from below feature level 5 are inferred from the consumer's answers.
+    /// Returns the attempts to deliver the head (checkpoint + 1). Attempts from below feature level 5 were not
+    /// recorded, and are inferred from the consumer's answers.
     #[must_use]
     pub fn head_attempts(&self) -> Attempts {
         self.extension.replies.head.unwrap_or_else(|| {
@@ -192,7 +202,7 @@ impl Destination {
 }
 
 impl Details {
-    /// How a destination was done with the message, if that is listed.
+    /// Returns how the message's delivery to `destination` ended, if an explicit settlement is stored.
     #[must_use]
     pub fn settlement(&self, destination: DestinationNumber) -> Option<Settlement> {
         let mut all = self.settlements.iter().copied();
@@ -201,8 +211,8 @@ impl Details {
 }
 
 impl Slot {
-    /// The attempts so far to deliver this message, which has `sequence`, to a destination. `None` if there is no record
-    /// of any.
+    /// Returns the attempts so far to deliver this message to a destination, or `None` if none are recorded. `sequence`
+    /// must be this message's sequence.
     #[must_use]
     pub fn attempts_at(
         &self,

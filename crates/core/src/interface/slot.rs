@@ -1,7 +1,7 @@
-//! A slot: the state of a message that some destination has not finished.
+//! A *slot*: the in-memory state of a message that some destination has not finished.
 //!
-//! There may be millions in memory. So a slot refers to its body in the store, boxes what is rare, and has no sequence
-//! of its own: that follows from its position in the interface's queue.
+//! There may be millions of slots. A slot therefore only refers to the payload and headers in the store, boxes its
+//! rarely used fields, and omits the sequence, which follows from the slot's position in the interface's queue.
 
 use super::slot_row::SlotRow;
 use super::{DeadLetter, Details, GivenUp, Saved, Setbacks, SlotHistory};
@@ -13,41 +13,42 @@ use crate::ids::{
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 
-/// A message that is not yet done for every destination.
+/// The in-memory state of a message that at least one destination has not finished.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "SlotRow", into = "SlotRow")]
 pub struct Slot {
-    /// The producer's id for it.
+    /// The message's id, which the producer chose or, for a copy or a correction, Ordo derived.
     pub message_id: MessageId,
-    /// Hash of the ingested bytes.
+    /// The hash of the payload and headers as they were ingested.
     pub digest: Digest,
-    /// Time of its ingest, for people.
+    /// The wall-clock time at which the message was ingested, for display.
     pub accepted_at: WallTime,
-    /// Its payload and headers: its own, or those of the message that it was made from.
+    /// Identifies the message's payload and headers in the store. A copy shares the body of its origin.
     pub body: BodyId,
-    /// What happened to it so far.
+    /// The message's stage times, attempts and losses so far, in a compact form.
     pub(crate) past: SlotHistory,
     /// The current turn.
     pub turn: Turn,
-    /// Length of its payload in bytes.
+    /// The length of the payload in bytes.
     pub payload_bytes: u32,
-    /// Bit set of its header rows: bit 0 for the ingested ones, bit n for those set by stage n - 1.
+    /// A bit set of the stored header rows: bit 0 for the ingested headers, and bit n for the headers that the n-th
+    /// stage set.
     pub header_rows: u64,
-    /// Size of the header names and values in those rows, in bytes.
+    /// The total size of the names and values in all header rows, in bytes.
     pub header_bytes: u16,
-    /// Number of headers in those rows.
+    /// The total number of headers in all header rows.
     pub header_count: u8,
-    /// The stage it is in, or failed in; past the last one when READY.
+    /// The stage that the message is in or failed in. A READY message has the number that marks the end of the stages.
     pub stage: StageNumber,
-    /// Its progress or outcome.
+    /// The message's progress or outcome.
     pub status: Status,
-    /// The destinations that it is meant for.
+    /// The destinations to which the message is routed.
     pub destinations: DestinationSet,
-    /// The session of the producer that sent it, if it named one.
+    /// The session of the producer that sent the message, if the producer gave one.
     pub session: Option<ProducerSession>,
-    /// What only some messages have.
+    /// Fields that only some messages have, such as the key.
     pub details: Option<Box<Details>>,
-    /// What the store has of it.
+    /// Whether the slot has a row in the store, and whether that row is up to date.
     pub(crate) saved: Saved,
 }
 
@@ -63,49 +64,51 @@ impl Deref for Slot {
 /// Progress or outcome of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Status {
-    /// Waits for a stage, or is being worked on.
+    /// The message waits for a worker or is being processed.
     Pending,
-    /// Has passed all its stages.
+    /// The message has passed all its stages.
     Ready,
-    /// Failed: released as a skip marker, with a dead letter.
+    /// The message has failed. It has a dead letter and is released as a skip marker.
     Failed(FailCause),
-    /// Filtered: released as a skip marker, since it is not wanted downstream.
+    /// A stage has filtered the message out. It is released as a skip marker.
     Filtered,
-    /// Cancelled by an operator: released as a skip marker, without a dead letter.
+    /// An operator has canceled the message. It is released as a skip marker, without a dead letter.
     Cancelled,
-    /// Released as a skip marker because its key is held, or a repair has withdrawn it: it comes again at the tail.
+    /// The message's key is held, or a repair has withdrawn the message. This sequence is released as a skip marker,
+    /// and the message is appended again at the tail.
     Parked,
 }
 
 /// Cause of a message's failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailCause {
-    /// A worker rejected it.
+    /// A worker rejected the message.
     Rejected,
     /// The stage's `max_attempts` were used up.
     Attempts,
     /// The stage's `max_losses` were used up.
     Losses,
-    /// A destination rejected it.
+    /// A destination rejected the message.
     DeliveryRejected,
     /// The destination's `max_attempts` were used up.
     DeliveryAttempts,
-    /// It was deferred until its stage's deadline had passed.
+    /// The message was deferred until the stage's deadline had passed.
     Deadline,
-    /// It did not fail: it is parked because its key is held.
+    /// Not a failure: the message is parked because its key is held.
     HeldKey,
     /// The destination's `max_losses` were used up.
     DeliveryLosses,
 }
 
 impl Status {
-    /// Returns true if the outcome is decided. Below the watermark it never changes again.
+    /// Returns true if the message's outcome is decided. Once the message is released, the outcome never changes again.
     #[must_use]
     pub const fn is_final(self) -> bool {
         !matches!(self, Self::Pending)
     }
 
-    /// What this status of a message with these details is for one destination.
+    /// Returns a message's status as one destination sees it. `details` may record that the message was canceled or
+    /// parked for that destination only.
     pub(super) const fn for_destination(
         self,
         details: Option<&Details>,
@@ -120,7 +123,8 @@ impl Status {
 }
 
 impl Slot {
-    /// A new message with a dead letter's body, only for the destinations that have not had it.
+    /// Creates the slot that redrives a dead letter at the tail. The new message shares the dead letter's body, and
+    /// goes only to the destinations that have not received the message.
     pub(crate) fn from_dead_letter(
         key: DeadLetterKey,
         dead_letter: DeadLetter,
@@ -155,99 +159,105 @@ impl Slot {
         }
     }
 
-    /// The first sequence of the message and of everything made from it.
+    /// Returns the sequence under which the message was first ingested, which all its copies share.
     #[must_use]
     pub const fn origin(&self) -> Sequence {
         self.body.origin()
     }
 
-    /// The dead letter it redrives.
+    /// Returns the dead letter that this message redrives, if any.
     #[must_use]
     pub fn redrive_of(&self) -> Option<&DeadLetterKey> {
         self.past.redrive_of()
     }
 
-    /// Time at which each stage was completed, in milliseconds after `accepted_at`; in the order of its list.
+    /// Returns the completion time of each stage that the message has passed, in order, as milliseconds after
+    /// `accepted_at`.
     #[must_use]
     pub fn stage_times(&self) -> &[u32] {
         self.past.stage_times()
     }
 
-    /// Number of the stages that it has completed.
+    /// Returns the number of stages that the message has completed.
     #[must_use]
     pub fn stages_passed(&self) -> u8 {
         self.stage_times().len() as u8
     }
 
-    /// When it was accepted, or last completed a stage.
+    /// Returns the time at which the message last completed a stage, or else the time at which it was accepted.
     #[must_use]
     pub fn last_progress(&self) -> WallTime {
         let after_ms = self.stage_times().last().copied().map_or(0, u64::from);
         WallTime(self.accepted_at.0.saturating_add(after_ms))
     }
 
-    /// True for a redrive, and for a repair's copy.
+    /// Returns true if the message is a redrive, a resend or a repair's copy.
     pub(crate) fn is_sent_again(&self) -> bool {
         let details = self.details.as_deref();
         self.redrive_of().is_some() || details.is_some_and(|details| details.resend_of.is_some())
     }
 
-    /// If a repair repeats it only to follow redriven messages, their sequences. Since feature level 8.
+    /// If a repair resends this message only to keep it behind redriven messages of its key, returns the sequences of
+    /// those redrives. Since feature level 8.
     #[must_use]
     pub fn repeats_for(&self) -> &[Sequence] {
         self.past.repeats_for()
     }
 
-    /// Sets what [`Self::repeats_for`] returns.
+    /// Sets the redrives that this resent message must follow. See [`Self::repeats_for`].
     pub fn set_repeats_for(&mut self, redrives: &[Sequence]) {
         if redrives != self.repeats_for() {
             self.past.change(|past| past.repeats_for = redrives.into());
         }
     }
 
-    /// Outages of its stage that were over when it came there.
+    /// Returns the number of outages that the message's stage had completed when the message entered that stage.
     #[must_use]
     pub fn outages_before(&self) -> u32 {
         self.past.outages_before()
     }
 
-    /// True once a chain was lost with it: it is assigned for one stage at a time, so that a loss is charged to its stage.
+    /// Returns true if a worker was lost while running a chain of stages on this message. The message is then assigned
+    /// one stage at a time, so that a further loss can be attributed to a stage.
     #[must_use]
     pub fn is_unchained(&self) -> bool {
         self.past.is_unchained()
     }
 
-    /// Makes it [unchained](Self::is_unchained).
+    /// Marks the message as [unchained](Self::is_unchained), so that it is assigned one stage at a time.
     pub fn unchain(&mut self) {
         self.past.change(|past| past.is_unchained = true);
     }
 
-    /// What it shares with other messages of one patient or order.
+    /// Returns the message's key, if any.
     #[must_use]
     pub fn key(&self) -> Option<&MessageKey> {
         self.details.as_deref()?.key.as_ref()
     }
 
-    /// Who gave it up after it had failed.
+    /// Returns why the message was given up after failing, or `None` if it was not.
     #[must_use]
     pub fn given_up(&self) -> Option<GivenUp> {
         self.details.as_deref()?.given_up
     }
 
-    /// Its outcome for one destination: it may have been cancelled or parked for that one after its release.
+    /// Returns the message's status for one destination. This differs from `status` if the message was canceled or
+    /// parked for that destination after its release.
     #[must_use]
     pub fn status_for(&self, destination: DestinationNumber) -> Status {
         self.status
             .for_destination(self.details.as_deref(), destination)
     }
 
-    /// True if it is meant for a destination, and is a message there rather than a skip marker.
+    /// Returns true if the message is routed to `destination`, and is delivered there as a real message rather than a
+    /// skip marker.
     #[must_use]
     pub fn is_message_for(&self, destination: DestinationNumber) -> bool {
         self.destinations.contains(destination) && self.status_for(destination) == Status::Ready
     }
 
-    /// True if it was made for one destination, which had refused, parked or received it before, and passes no stage.
+    /// Returns true if the message is a copy that passes no stage, for a destination that had refused, parked or
+    /// received the message before.
     pub(crate) fn is_second_delivery(&self) -> bool {
         let is_for_one = self
             .redrive_of()
@@ -260,12 +270,13 @@ impl Slot {
         details.is_some_and(|details| details.resend_of.is_some()) && self.only_for().is_none()
     }
 
-    /// The only destinations that its stages may choose, if an operator has named them.
+    /// Returns the only destinations that the stages may choose for this message, if an operator has restricted them.
     pub(crate) fn only_for(&self) -> Option<DestinationSet> {
         Some(self.details.as_deref()?.only_for).filter(|named| *named != DestinationSet::NONE)
     }
 
-    /// The time by which it is listed, if it has `sequence`. A copy from below feature level 5 has none.
+    /// Returns the time by which queries list this message: the ingest time, or the creation time for a copy. `None`
+    /// for a copy from below feature level 5. `sequence` must be this message's sequence.
     #[must_use]
     pub fn listed_at(&self, sequence: Sequence) -> Option<WallTime> {
         if self.origin() == sequence {
@@ -275,24 +286,26 @@ impl Slot {
         }
     }
 
-    /// False if it surely has no dead letter, whatever its status is now: one that was parked or failed in a stage has
-    /// details, but for those that failed under version 0.1.0.
+    /// Returns false if the message certainly has no dead letter, which saves a lookup. The check works for any current
+    /// status, because a message that was parked or failed in a stage has `details`, unless it failed under version
+    /// 0.1.0.
     pub(crate) fn may_have_dead_letters(&self) -> bool {
         let has_failed = matches!(self.status, Status::Failed(_)) || self.redrive_of().is_some();
         has_failed || self.details.is_some() || self.rejected != DestinationSet::NONE
     }
 
-    /// What only some messages have, to be changed.
+    /// Returns the message's rarely used fields for writing, and allocates them if necessary.
     pub(crate) fn details_mut(&mut self) -> &mut Details {
         self.details.get_or_insert_default()
     }
 
-    /// Notes what went wrong with it, or delays it.
+    /// Runs `change` on the message's attempts, losses, backoff time and rejections.
     pub(crate) fn set_back(&mut self, change: impl FnOnce(&mut Setbacks)) {
         self.past.change(|past| change(&mut past.setbacks));
     }
 
-    /// Moves the message to its next stage; at the `end` of its stages it is READY.
+    /// Records that the current stage completed at `now`, and moves the message to the stage `next`. If `next` equals
+    /// `end`, the message becomes READY.
     pub(crate) fn advance_stage(&mut self, next: StageNumber, end: StageNumber, now: WallTime) {
         let took = now.0.saturating_sub(self.accepted_at.0);
         let took = u32::try_from(took).unwrap_or(u32::MAX);
@@ -308,7 +321,8 @@ impl Slot {
         }
     }
 
-    /// Puts a failed message back to work at its stage, as the redrive of its own dead letter.
+    /// Redrives a failed message in place: the message becomes PENDING again in its stage, as the redrive of its own
+    /// dead letter `key`.
     pub(crate) fn restart(&mut self, key: DeadLetterKey) {
         self.status = Status::Pending;
         self.turn = self.turn.next();

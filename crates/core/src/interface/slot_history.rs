@@ -1,14 +1,14 @@
-//! A message's past: the times of its stages, its attempts and losses, and the dead letter that it redrives.
+//! A message's history in its slot: stage times, attempts and losses, and the dead letter that the message redrives.
 //!
-//! Most messages pass at most three stages without a setback, which fits into 16 bytes within the slot. Only the others
-//! allocate the long form.
+//! Most messages pass at most three stages without any failure, and that history fits into 16 bytes within the slot.
+//! Only the other messages allocate the long form.
 
 use super::Waiter;
 use crate::ids::{ClusterTime, DeadLetterKey, DestinationSet, Sequence, Turn};
 use smallvec::SmallVec;
 use std::fmt;
 
-/// Stages whose times fit into the short form.
+/// The number of stage times that fit into `SlotHistory::Short`.
 const SHORT: usize = 3;
 
 const _: () = assert!(
@@ -16,10 +16,12 @@ const _: () = assert!(
     "millions of messages have one"
 );
 
-/// What happened to a message so far. Most pass few stages, each at the first try, and need no memory beside this.
+/// A message's stage times, attempts and losses so far. Most messages pass a few stages at the first try, and use the
+/// inline `Short` form, which needs no allocation.
 #[derive(Clone)]
 pub(crate) enum SlotHistory {
-    /// It redrives nothing, has no setbacks, and each of its stages took one turn.
+    /// The inline form, for a message that is not a redrive, has had no failure or delay, and passed each stage in one
+    /// turn.
     Short {
         stages: u8,
         outages_before: u16,
@@ -28,7 +30,7 @@ pub(crate) enum SlotHistory {
     Long(Box<Long>),
 }
 
-/// The form that holds any [`SlotHistory`].
+/// The heap-allocated form of [`SlotHistory`], which can represent any history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Long {
     pub(crate) redrive_of: Option<DeadLetterKey>,
@@ -41,16 +43,16 @@ pub(crate) struct Long {
     pub(crate) repeats_for: Box<[Sequence]>,
 }
 
-/// What went wrong with a message, or delays it. These are read as if they were fields of its [`Slot`](super::Slot).
+/// A message's failures and delays. `Deref` exposes these values as fields of [`Slot`](super::Slot).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setbacks {
-    /// Earliest time at which it may be assigned.
+    /// The earliest time at which the message may be assigned, after a backoff or a deferral.
     pub not_before: ClusterTime,
-    /// Failed attempts of this stage that count.
+    /// The number of failed attempts in the current stage that count toward `max_attempts`.
     pub attempts: u16,
-    /// Workers lost on this stage.
+    /// The number of workers that were lost with the message in the current stage.
     pub losses: u16,
-    /// The destinations that rejected it.
+    /// The destinations that rejected the message.
     pub rejected: DestinationSet,
 }
 
@@ -64,7 +66,7 @@ impl Setbacks {
 }
 
 impl Long {
-    /// Notes that the message enters a stage in this turn: nothing that happened in one before counts any more.
+    /// Records that the message enters a stage in `turn`, and resets the attempts, losses and delays from before.
     pub(crate) fn enter_stage(&mut self, turn: Turn) {
         self.turn_entered = turn;
         self.waiter = None;
@@ -74,7 +76,7 @@ impl Long {
         };
     }
 
-    /// The same in the short form, if that can hold it.
+    /// Converts this history to the inline form; `None` if that form cannot represent it.
     fn short(&self) -> Option<SlotHistory> {
         let mut times = [0; SHORT];
         let stages = self.stage_times.len();
@@ -108,7 +110,8 @@ impl SlotHistory {
         }
     }
 
-    /// The turn in which the message entered its stage or was redriven: `complete` is accepted from here on.
+    /// Returns the turn in which the message entered its stage or was last redriven. A `complete` report is accepted
+    /// for this turn and any later one.
     pub(crate) fn turn_entered(&self) -> Turn {
         match self {
             Self::Short { stages, .. } => Turn((*stages).into()).next(),
@@ -164,7 +167,7 @@ impl SlotHistory {
         }
     }
 
-    /// Changes anything. The result has the short form where it can.
+    /// Runs `change` on the long form of the history, and converts the result back to the inline form if possible.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Long)) {
         let mut long = self.to_long();
         change(&mut long);
@@ -177,7 +180,8 @@ impl SlotHistory {
         }
     }
 
-    /// Adds the time of the stage that was completed last. The message enters the next one in `turn`.
+    /// Records that a stage completed `after_ms` after the message was accepted, and that the message enters the next
+    /// stage in `turn`.
     pub(crate) fn complete_stage(&mut self, after_ms: u32, turn: Turn) {
         if turn == self.turn_entered().next()
             && let Self::Short { stages, times, .. } = self

@@ -1,6 +1,6 @@
 //! The stored form of a slot.
 //!
-//! It is a separate type, so that the layout in memory can change without changing the storage format.
+//! The stored form is a separate type, so that the layout in memory can change without changing the storage format.
 
 use super::slot_history::Long;
 use super::{Details, Saved, Setbacks, Slot, Status};
@@ -11,7 +11,7 @@ use crate::ids::{
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-/// Everything that a [`Slot`] has, in the order in which it is stored. New fields must be added at the end.
+/// The stored fields of a [`Slot`], in storage order. New fields must be added at the end.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SlotRow {
     message_id: MessageId,
@@ -81,9 +81,9 @@ impl From<SlotRow> for Slot {
                 losses: row.losses,
                 rejected: row.rejected,
             },
-            // The store has it as the row's version.
+            // The storage codec encodes this flag separately, through the row's version, and sets it after decoding.
             is_unchained: false,
-            // The store has these before the row.
+            // The storage codec stores these two fields in a prefix of the row, and sets them after decoding.
             waiter: None,
             repeats_for: Box::default(),
         };

@@ -1,76 +1,83 @@
-//! A stage of one interface: whether it is suspended, and the clock by which its deadlines count.
+//! The state of one stage on one interface: whether the stage is suspended, and the clock for its deadlines.
 //!
-//! Deadlines must not run during an outage or a pause. They are measured on a clock that can be stopped, so stopping
+//! Deadlines must not advance during an outage or a pause. They are measured on a clock that can be stopped, so pausing
 //! them changes one value instead of every waiting message.
 
 use super::Standing;
 use crate::ids::{ClusterTime, Sequence, Turn, WallTime};
 use serde::{Deserialize, Serialize};
 
-/// What outages left behind in a stage of one interface. A stage that had none has no such state.
+/// The outage and circuit breaker state of one stage on one interface. A stage that has never had an outage or an
+/// excused failure has no such state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageState {
-    /// Raised whenever the stage is suspended or resumed, and by every failed probe. Assignments carry it: a worker's
-    /// `unavailable` counts only under the current one.
+    /// A counter that is raised whenever the stage is suspended or resumed, and by every failed probe. Assignments
+    /// carry the value, and a worker's `unavailable` report suspends the stage only if the value is still current.
     pub generation: u32,
-    /// The outage that the stage waits for, while it is suspended.
+    /// The current outage; `None` unless the stage is suspended.
     pub outage: Option<Outage>,
-    /// Outages that are over.
+    /// The number of outages that have ended.
     pub outages: u32,
-    /// Runs while the interface's clock does and the stage is not suspended.
+    /// The clock for the stage's deferral deadlines. The clock stops while the stage is suspended or the interface's
+    /// clock is stopped.
     pub clock: Stopwatch,
-    /// Read it with [`Interface::suspect_message`](super::Interface::suspect_message), since the message may have left.
-    /// Since feature level 7, and stored as the row's extension.
+    /// The message that is suspected of causing the stage's outages. The message may have left the stage, so read this
+    /// field through [`Interface::suspect_message`](super::Interface::suspect_message). Since feature level 7, and
+    /// stored in the row's extension.
     #[serde(skip)]
     pub suspect: Option<SuspectMessage>,
-    /// Since feature level 8.
+    /// The stage's circuit breaker state. Since feature level 8.
     #[serde(skip)]
     pub standing: Standing,
 }
 
-/// The first message of a stage that was reported `unavailable` and has had no other outcome since.
+/// The earliest message in a stage that was reported `unavailable` and has had no other outcome since. This message,
+/// rather than a real outage, may be what suspends the stage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuspectMessage {
     /// The message.
     pub sequence: Sequence,
-    /// The time of its first such report.
+    /// The time at which the message was first reported `unavailable`.
     pub since: WallTime,
-    /// The stage's outages that were over then. Each later one was ended by another message.
+    /// The stage's number of ended outages when the suspicion began. A higher number later means that another message
+    /// has passed as a probe.
     pub outages: u32,
-    /// True until the probe of another message fails.
+    /// True as long as no other message has failed as a probe.
     pub fails_alone: bool,
-    /// Set once it has failed again after another message had passed, to the worker's reason.
+    /// The worker's reason, which is set once the suspicion is confirmed: the message failed again after another
+    /// message had passed.
     pub reason: Option<String>,
 }
 
-/// Something that a stage's workers need is unavailable: the stage is suspended.
+/// The suspension of a stage because a system that its workers depend on is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// Its beginning, for people.
+    /// The wall-clock time at which the outage began, for display.
     pub since: WallTime,
-    /// Nothing is assigned before, and then only a probe.
+    /// The end of the current pause. Nothing is assigned before this time, and only a probe afterward.
     pub until: ClusterTime,
-    /// Length of the current pause, in milliseconds; it doubles with each failed probe.
+    /// The length of the current pause in milliseconds, which doubles with each failed probe.
     pub pause_ms: u64,
     /// Number of probes that failed.
     pub probes: u32,
-    /// The message that is tried now, and the turn in which it is.
+    /// The message that is currently probing the stage, and the turn of that assignment.
     pub probe: Option<(Sequence, Turn)>,
     /// The last reason that a worker gave.
     pub reason: String,
 }
 
-/// A clock that can be stopped: it shows for how long it has run, in milliseconds.
+/// A clock that can be stopped and restarted, and that shows its running time in milliseconds. Callers pass in the time
+/// of an underlying clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stopwatch {
-    /// Time for which it stood still before, in milliseconds.
+    /// The total duration of all completed stops, in milliseconds.
     stood_ms: u64,
-    /// Since when it stands still, by the clock that drives it.
+    /// The time on the underlying clock at which the current stop began; `None` while running.
     since_ms: Option<u64>,
 }
 
 impl Stopwatch {
-    /// What it shows when the clock that drives it shows `now`.
+    /// Returns the running time when the underlying clock shows `now_ms`.
     #[must_use]
     pub const fn at(self, now_ms: u64) -> u64 {
         let now_ms = match self.since_ms {
@@ -80,18 +87,18 @@ impl Stopwatch {
         now_ms.saturating_sub(self.stood_ms)
     }
 
-    /// True while it stands still.
+    /// Returns true while the stopwatch is stopped.
     #[must_use]
     pub const fn is_stopped(self) -> bool {
         self.since_ms.is_some()
     }
 
-    /// Stops it. One that stands still already goes on standing.
+    /// Stops the stopwatch. Does nothing if it is already stopped.
     pub(crate) fn stop(&mut self, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);
     }
 
-    /// Lets it go on.
+    /// Restarts the stopwatch. Does nothing if it is already running.
     pub(crate) fn start(&mut self, now_ms: u64) {
         if let Some(since_ms) = self.since_ms.take() {
             self.stood_ms += now_ms.saturating_sub(since_ms);

@@ -1,8 +1,9 @@
-//! The lists of stages of an interface whose stages were changed live.
+//! The stage lists of an interface whose stages were changed live, while it had messages.
 //!
-//! A change touches no message. A stage keeps its number, which is then no longer its position, and a list is a sequence
-//! of numbers. A message has the list that was current for its origin, unless it was started again from its original:
-//! then its details name one. An interface without a live change stores none of this.
+//! A live change touches no message. Each stage keeps its number, which is then no longer its position, and a *stage
+//! list* is an ordered list of stage numbers. A message follows the list that was current for its origin. If the
+//! message was restarted from its original, its details name the list instead. An interface without a live change
+//! stores no lists.
 
 use super::{DeadLetter, Details, Interface, Slot, Status};
 use crate::config::{InterfaceConfig, StageConfig};
@@ -11,12 +12,12 @@ use crate::limits::{STAGE_LISTS_MAX, STAGE_NUMBERS_MAX, STAGES_MAX};
 use crate::reply::Refusal;
 use serde::{Deserialize, Serialize};
 
-/// Messages and dead letters that are examined for one [`StageUse`].
+/// The maximum number of messages, and of dead letters, that are examined to compute one [`StageUse`].
 const EXAMINED_MAX: usize = 1_000;
-/// Dead letters that it names.
+/// The maximum number of dead letters whose sequences a [`StageUse`] lists.
 const NAMED_MAX: usize = 10;
 
-/// The stages of an interface without a live change.
+/// The identity list `0, 1, 2, ...`, whose prefix serves as the stage list of an interface that has had no live change.
 static BY_POSITION: [StageNumber; STAGES_MAX] = {
     let mut numbers = [StageNumber(0); STAGES_MAX];
     let mut position = 0;
@@ -27,37 +28,42 @@ static BY_POSITION: [StageNumber; STAGES_MAX] = {
     numbers
 };
 
+/// One version of an interface's ordered stages, with the range of origins that follow this version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StageList {
-    /// The version of the configuration that introduced it; 0 for the first.
+    /// The configuration version that introduced this list; 0 for the first list.
     version: u64,
-    /// It is the list of the origins `after + 1 ..= through`.
+    /// The list applies to the origins `after + 1 ..= through`.
     after: Sequence,
     through: Sequence,
-    /// The last sequence that has it, copies included; 0 for none, and while it is the current list.
+    /// The last sequence that follows this list, including copies; 0 if no message does, or while this is the current
+    /// list.
     used_through: Sequence,
     stages: Vec<StageNumber>,
 }
 
-/// An interface's lists. Those that are no longer in use stay for histories, until their place is needed.
+/// An interface's current and former stage lists. A list that is no longer in use is kept for displaying message
+/// histories, until its room is needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageLists {
-    /// The current one is the last.
+    /// The lists, oldest first. The last list is the current one.
     lists: Vec<StageList>,
-    /// The stage of a message that has passed all of its stages.
+    /// The stage number that marks a message as having passed all its stages.
     end: StageNumber,
 }
 
-/// What still needs a stage that was removed.
+/// The messages and dead letters that still have to pass a stage which a live change has removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StageUse {
-    /// Number of pending messages. Those beyond the examined ones all count.
+    /// The number of pending messages that still need the stage. This is an upper bound, because all messages beyond
+    /// the scan limit are counted.
     pub messages: u64,
-    /// Bounds of their sequences.
+    /// The lowest and highest sequence of the counted pending messages; `None` if there are none.
     pub sequences: Option<(Sequence, Sequence)>,
-    /// Number of dead letters, including those that are parked or being redriven.
+    /// The number of dead letters whose redrive would pass the stage, including those that are parked or being
+    /// redriven.
     pub dead_letters: u64,
-    /// The sequences of the first of these.
+    /// The sequences of the first few dead letters that need the stage.
     pub first_dead_letters: Vec<Sequence>,
 }
 
@@ -67,18 +73,20 @@ impl StageLists {
         end: StageNumber(0),
     };
 
-    /// The first sequence of the current list, if that has replaced another one.
+    /// Returns the first sequence to which the current stage list applies; `None` if the stages were never changed
+    /// live.
     #[must_use]
     pub fn changed_at(&self) -> Option<Sequence> {
         self.lists.last().map(|list| list.after.next())
     }
 
-    /// The value of [`Details::stage_list`] for a message that starts from its original now.
+    /// Returns the version of the current list, which goes into [`MessageDetails::stage_list`] when a message restarts
+    /// from its original.
     pub(crate) fn current_version(&self) -> u64 {
         self.lists.last().map_or(0, |list| list.version)
     }
 
-    /// The version of a message's list; `None` if that is forgotten.
+    /// Returns the version of the stage list that a message follows; `None` if that list has been dropped.
     pub(super) fn version_of(&self, body: BodyId, details: Option<&Details>) -> Option<u64> {
         if self.lists.is_empty() {
             return Some(0);
@@ -94,7 +102,8 @@ impl StageLists {
         })
     }
 
-    /// A message's stages, in order. None are known if its list is forgotten, which a pending message's never is.
+    /// Returns a message's stages in order. The result is empty if the message's list has been dropped, which never
+    /// happens to a pending message.
     #[must_use]
     pub fn of(
         &self,
@@ -114,7 +123,7 @@ impl StageLists {
     }
 }
 
-/// The part of a list that begins with `stage`.
+/// Returns the suffix of `list` that begins with `stage`, which is empty if `stage` is not in the list.
 fn starting_at(list: &[StageNumber], stage: StageNumber) -> &[StageNumber] {
     &list[list.iter().take_while(|number| **number != stage).count()..]
 }
@@ -142,7 +151,7 @@ impl Interface {
             .of(&self.config, slot.body, slot.details.as_deref())
     }
 
-    /// What follows a stage in a message's list.
+    /// Returns the stage that follows `stage` for this message, or the end marker if `stage` is the last.
     #[must_use]
     pub fn stage_after(&self, slot: &Slot, stage: StageNumber) -> StageNumber {
         let next = starting_at(self.stages_of(slot), stage).get(1);
@@ -157,7 +166,7 @@ impl Interface {
             .map_or(StageNumber(0), |list| *list.stages.first().unwrap_or(end))
     }
 
-    /// The stage of a message that has passed all of its stages.
+    /// Returns the stage number that marks a message as having passed all its stages.
     pub(crate) fn end_of_stages(&self) -> StageNumber {
         if self.stage_lists.lists.is_empty() {
             StageNumber(self.config.stages.len() as u8)
@@ -166,7 +175,8 @@ impl Interface {
         }
     }
 
-    /// Keeps an earlier list in use until the copy that gets `sequence` is finished.
+    /// If the copy that gets `sequence` follows a former stage list, marks that list as in use until the copy is
+    /// finished.
     pub(crate) fn note_list_of_copy(&mut self, sequence: Sequence, slot: &Slot) {
         let found = self.stage_lists.find(slot.body, slot.details.as_deref());
         if let Some(at) = found.filter(|at| *at < self.stage_lists.earlier().len()) {
@@ -175,7 +185,8 @@ impl Interface {
         }
     }
 
-    /// The lists, and [`InterfaceConfig::numbered_stages`], after an update to these stages.
+    /// Computes the stage lists and [`InterfaceConfig::numbered_stages`] that result from an update to `stages`. Unused
+    /// former lists are dropped if their room is needed.
     ///
     /// # Errors
     /// If too many lists or stages would be in use.
@@ -222,7 +233,8 @@ impl Interface {
         }
     }
 
-    /// Gives `stages` the numbers that they have in `lists`, or else free ones. `None` if there are too few.
+    /// Assigns a number to each of `stages`: its existing number in `lists`, or else a free one. Returns all stage
+    /// configurations indexed by number, and the numbers of `stages`. `None` if the free numbers run out.
     fn number_stages(
         &self,
         lists: &[StageList],
@@ -251,7 +263,7 @@ impl Interface {
         Some((numbered.collect(), numbers))
     }
 
-    /// The stages that the current list lacks, and that messages or dead letters still need.
+    /// Iterates over the stages that a live change has removed, but that messages or dead letters still have to pass.
     pub fn removed_stages(&self) -> impl Iterator<Item = (StageNumber, StageUse)> {
         let numbers = (0..self.config.numbered_stages.len() as u8).map(StageNumber);
         numbers
@@ -259,7 +271,8 @@ impl Interface {
             .filter_map(|stage| Some((stage, self.use_of(stage)?)))
     }
 
-    /// The stages that are suspended, without removed ones that nothing needs: no probe will end their outages.
+    /// Iterates over the suspended stages. Removed stages that no message needs are left out, because no probe will
+    /// ever end their outages.
     pub fn suspended_stages(&self) -> impl Iterator<Item = StageNumber> {
         self.stages.keys().copied().filter(|stage| {
             self.outage(*stage).is_some()
@@ -316,7 +329,7 @@ impl Interface {
             .unreleased()
             .take_while(|(sequence, _)| *sequence <= through);
         for (sequence, slot) in unreleased.by_ref().take(EXAMINED_MAX) {
-            // A redrive is counted as its dead letter.
+            // Skip redrives, which were already counted above as dead letters.
             if slot.status == Status::Pending
                 && slot.redrive_of().is_none()
                 && self.stages_left(slot).contains(&stage)

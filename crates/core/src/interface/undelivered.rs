@@ -1,25 +1,26 @@
-//! The outcomes other than a delivery, as people filter messages by them.
+//! Classifies the outcomes other than a delivery, by which users can filter messages.
 //!
 //! Apply and queries share this classification, so the search index agrees with what a query reads from a record.
 
 use super::{Details, FailCause, Slot, Status};
 use crate::ids::{DestinationNumber, DestinationSet};
 
-/// Why a destination did not get a message that was meant for it.
+/// The reason why a destination did not get a message that was routed to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Undelivered {
-    /// It failed in a stage, or the receiver refused it.
+    /// The message failed in a stage, or the receiver refused it.
     Failed,
-    /// A stage filtered it.
+    /// A stage filtered the message.
     Filtered,
-    /// An operator cancelled it.
+    /// An operator canceled the message.
     Cancelled,
-    /// It was kept back because its key was held.
+    /// The message was parked because its key was held.
     Parked,
 }
 
 impl Undelivered {
-    /// The outcome of a message with these fields for a destination that it is meant for.
+    /// Classifies a message's outcome at a destination to which it is routed. `None` if the message was delivered or
+    /// still can be.
     pub(crate) fn of(
         status: Status,
         rejected: DestinationSet,
@@ -39,7 +40,8 @@ impl Undelivered {
 }
 
 impl Slot {
-    /// Why a destination does not get this message. `None` if it has got it, may still get it, or is not meant to.
+    /// Returns why `destination` does not get this message. `None` if the message was delivered there, still can be, or
+    /// is not routed there.
     #[must_use]
     pub fn undelivered(&self, destination: DestinationNumber) -> Option<Undelivered> {
         let details = self.details.as_deref();

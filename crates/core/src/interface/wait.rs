@@ -1,4 +1,4 @@
-//! Why the first unreleased message is not released, and until when a failure holds those behind it.
+//! Determines why the first unreleased message cannot be released, and how long a failure hold lasts.
 //!
 //! Release, the invariants, the leader's timers and the explanations for operators all call `wait_of`, so they cannot
 //! disagree about what blocks an interface (guarantee 8).
@@ -8,23 +8,25 @@ use crate::config::{InterfaceConfig, OnFailure};
 use crate::ids::{ClusterTime, DestinationNumber, MessageKey, Sequence};
 use crate::limits::PARKED_MAX;
 
-/// What keeps the first unreleased message, and everything behind it, from being released.
+/// The reason why the first unreleased message, and so every later message, cannot be released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// It is in a stage.
+    /// The message is still in a stage.
     Stage,
-    /// It failed, and is held until an operator decides.
+    /// The message has failed, and is held until an operator decides.
     Operator,
-    /// It failed, and is held until an operator decides or the interface's clock shows this time, in milliseconds.
+    /// The message has failed, and is held until an operator decides or the interface's clock reaches this time, in
+    /// milliseconds.
     Until(u64),
-    /// It would become a dead letter or be parked, and there is no capacity for another one.
+    /// The message would be released as failed or parked, but the limit on dead letters or parked messages is reached.
     DeadLetters,
-    /// A repair is unfinished.
+    /// A repair is unfinished, which stops all releases.
     Repair,
 }
 
 impl OnFailure {
-    /// What those behind a failure wait for, if it happened at `failed_at_ms` by the interface's clock.
+    /// Returns the wait that this policy imposes on later messages, for a failure at `failed_at_ms` on the interface's
+    /// clock. `None` if later messages do not wait.
     const fn wait(self, failed_at_ms: u64) -> Option<Wait> {
         match self {
             Self::Skip | Self::HoldKey => None,
@@ -35,7 +37,8 @@ impl OnFailure {
 }
 
 impl Interface {
-    /// What a message waits for that would be the next to be released.
+    /// Returns what would block the release of `slot` if it were the first unreleased message; `None` if it could be
+    /// released.
     #[must_use]
     pub fn wait_of(&self, slot: &Slot) -> Option<Wait> {
         let has_capacity = match slot.status {
@@ -57,7 +60,8 @@ impl Interface {
         }
     }
 
-    /// The decision that a failed message waits for under a configuration.
+    /// Returns the failure hold that a message would cause under `config`; `None` if the message has not failed or
+    /// causes no such hold.
     pub(crate) fn decision_of(&self, slot: &Slot, config: &InterfaceConfig) -> Option<Wait> {
         let decides = matches!(slot.status, Status::Failed(_)) && slot.given_up().is_none();
         if !decides || self.parks(slot) {
@@ -72,19 +76,20 @@ impl Interface {
         }
         match slot.details.as_deref() {
             Some(details) => config.on_failure.wait(details.failed_at_ms),
-            // It failed before the time of a failure was kept.
+            // The message failed under a version that did not record failure times, so a timed hold cannot expire.
             None => (config.on_failure != OnFailure::Skip).then_some(Wait::Operator),
         }
     }
 
-    /// The time at which a destination that its receiver's refusal holds goes on by itself, by the interface's clock in
-    /// milliseconds; `None` if only an operator ends it.
+    /// Returns the time at which a destination's failure hold expires, in milliseconds on the interface's clock; `None`
+    /// if only an operator can end the hold.
     #[must_use]
     pub fn held_until_ms(&self, number: DestinationNumber, refused: Refused) -> Option<u64> {
         self.held_until_ms_under(&self.config, number, refused)
     }
 
-    /// True if a configuration ends a hold at once that goes on under the current one; names what is held.
+    /// Returns the sequence of a held message whose failure hold, on the interface or on a destination, would end
+    /// immediately under `config`. `None` if the change ends no hold.
     pub(crate) fn releases_held(
         &self,
         config: &InterfaceConfig,
@@ -118,7 +123,7 @@ impl Interface {
         head.into_iter().chain(refused).next()
     }
 
-    /// True if a message that is READY or failed is parked when it is released: its key is held.
+    /// Returns true if a READY or failed message must be parked at its release, because its key is held.
     pub(crate) fn parks(&self, slot: &Slot) -> bool {
         if self.held_keys.is_empty() || slot.given_up().is_some() {
             return false;
@@ -126,16 +131,19 @@ impl Interface {
         let Some(key) = slot.key().filter(|key| self.held_keys.contains_key(key)) else {
             return false;
         };
-        // Parking these would let what their destination has not reached yet overtake them.
+        // Resends, and redrives for a destination that holds keys, normally keep their place. Parking them would let
+        // released messages that their destination has not reached yet overtake them.
         let for_destination = slot.redrive_of().and_then(|at| at.destination);
         let keeps_its_place =
             slot.is_resend() || for_destination.is_some_and(|number| self.holds_keys_for(number));
-        // One that has failed in a stage must not take over the hold.
+        // A reprocessed copy that has failed in a stage is parked regardless. Otherwise its failure would replace the
+        // existing key hold.
         let has_failed = matches!(slot.status, Status::Failed(_)) && slot.only_for().is_some();
         !keeps_its_place || has_failed || self.follows_held(None, key, slot.origin())
     }
 
-    /// True if a key is held, and an origin is not before all the messages that wait for the decision.
+    /// Returns true if `key` is held and `origin` is not earlier than the earliest origin in that hold, so that a
+    /// message of `origin` must not pass the held messages.
     pub(crate) fn follows_held(
         &self,
         scope: Option<DestinationNumber>,
@@ -146,7 +154,8 @@ impl Interface {
             .is_some_and(|first| first <= origin)
     }
 
-    /// True if a READY message can be parked, for all destinations or for one, within the caps.
+    /// Returns true if parking a READY message stays within the limits on parked messages and dead letters. `scope` is
+    /// one destination, or `None` for all.
     pub(crate) fn has_capacity_to_park(
         &self,
         scope: Option<DestinationNumber>,
@@ -160,8 +169,8 @@ impl Interface {
         key.is_none_or(|key| self.parked_count(scope, key) < PARKED_MAX)
     }
 
-    /// True if an unreleased message waits for a time to pass before it is assigned: it was deferred, backs off, waits for
-    /// the circuit breaker, or its stage is suspended.
+    /// Returns true if a pending message cannot be assigned yet, because it is deferred, is backing off, waits for the
+    /// circuit breaker, or is in a suspended stage.
     #[must_use]
     pub fn is_delayed(&self, slot: &Slot, now: ClusterTime) -> bool {
         let outage = self.outage(slot.stage);
@@ -172,7 +181,8 @@ impl Interface {
                 || outage.is_some_and(|outage| outage.until > now))
     }
 
-    /// True if one more refusal halts a destination under a configuration, whatever its `on_failure` says.
+    /// Returns true if one more refused message would reach a destination's `halt_after_failures` under `config`, which
+    /// halts the destination regardless of `on_failure`.
     #[must_use]
     pub fn halts_under(&self, config: &InterfaceConfig, number: DestinationNumber) -> bool {
         let config = config.destinations.get(usize::from(number.0));
@@ -201,7 +211,8 @@ impl Interface {
         }
     }
 
-    /// True if the dead letters have capacity for a message, which takes the place of the one that it redrives.
+    /// Returns true if adding this message as a dead letter stays within the caps on number and bytes. A redrive
+    /// replaces the dead letter that it came from, so that one is not counted.
     fn fits_among_dead_letters(&self, slot: &Slot) -> bool {
         let redriven = slot.redrive_of();
         let redriven = redriven.and_then(|key| self.dead_letters.get(*key));
