@@ -1,4 +1,5 @@
-//! Compiles the protos without protoc, and generates a constant for each field number and a list of the unary calls.
+//! Compiles the protos without `protoc`, and generates a constant for each field number, the list of unary calls and
+//! the table of configuration fields.
 
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 use std::path::PathBuf;
@@ -62,7 +63,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Generates a module for each top-level message of `package`: see `src/tags.rs`.
+/// Generates a module of field number constants for each top-level message of `package`. See `src/tags.rs`.
 fn tags(descriptors: &FileDescriptorSet, package: &str) -> String {
     let files = descriptors
         .file
@@ -70,7 +71,7 @@ fn tags(descriptors: &FileDescriptorSet, package: &str) -> String {
         .filter(|file| file.package() == package);
     let mut code = String::new();
     for message in files.flat_map(|file| &file.message_type) {
-        // A raw identifier, because `Continue` becomes a keyword.
+        // Use a raw identifier, because the message `Continue` becomes the keyword `continue`.
         code += &format!("pub mod r#{} {{\n", snake_case(message.name()));
         let mut highest = 0;
         for field in &message.field {
@@ -84,7 +85,7 @@ fn tags(descriptors: &FileDescriptorSet, package: &str) -> String {
     code
 }
 
-/// Generates the rest of `src/unary.rs`, for the public services that have no streams.
+/// Generates the code that `src/unary.rs` includes: the calls of every public service that has no streaming methods.
 fn unary_calls(descriptors: &FileDescriptorSet) -> String {
     let files = descriptors.file.iter();
     let public = files.filter(|file| file.package() == "ordo.v1");
@@ -116,7 +117,8 @@ fn unary_calls(descriptors: &FileDescriptorSet) -> String {
     )
 }
 
-/// Generates the table of `src/mask.rs`: the fields of each kind of configuration, and then its optional ones.
+/// Generates the table that `src/mask.rs` includes. For each configuration message it lists all fields, and then the
+/// optional fields.
 fn settings(descriptors: &FileDescriptorSet) -> String {
     let messages = descriptors.file.iter().flat_map(|file| &file.message_type);
     let mut code = String::new();
@@ -149,10 +151,10 @@ fn snake_case(name: &str) -> String {
     snake
 }
 
-/// What a node or a client encodes itself: see `src/encoded.rs`.
+/// The path of the type for messages that a node or a client encodes by hand. See `src/encoded.rs`.
 const ENCODED: &str = "crate::encoded::Encoded";
 
-/// A service with one method, one of whose types is [`ENCODED`].
+/// Defines a gRPC service with one bidirectional streaming method. Either `input` or `output` is [`ENCODED`].
 fn service(service: &str, method: &str, input: &str, output: &str) -> manual::Service {
     let stream = manual::Method::builder()
         .name(method.to_lowercase())

@@ -1,11 +1,13 @@
-//! Confirms that the repository still has what a restore to its end reads.
+//! Checks that the repository still has every object that a restore to the end of the archive would read.
 //!
-//! Listing a whole directory would cost more with every day of retention. So a [`Checker`] lists it once, remembers the
-//! newest backup and the segments after it, and from then on asks only for those objects. It lists again when there is
-//! another backup or when anything differs. It needs no key: it compares names, lengths and headers, and tries
-//! whether objects can be read, but does not verify their contents.
+//! Listing a whole directory would cost more with every day of retention. A [`RestorabilityChecker`] therefore lists
+//! the directory once, caches the newest backup and the segments after it, and from then on asks only for those
+//! objects. The directory is listed again when the set of backups changes or an object differs from the cache. No key
+//! is needed: a check compares names, lengths and headers, and tests that objects can be read, but does not verify
+//! their contents.
 //!
-//! A bucket charges for each request, so a check makes a fixed number of them, and the objects take turns.
+//! A bucket charges for each request, so a check makes a fixed number of requests, and successive checks rotate through
+//! the objects.
 
 mod lifecycle;
 mod oldest;
@@ -24,67 +26,73 @@ use crate::limits::{CHECKED_HEADERS_MAX, PAGE_OBJECTS, READS_MAX};
 use crate::manifest::{Manifest, StoredFile};
 use crate::segment::Segment;
 
-/// Listings that a check makes until two agree on the damage.
+/// Maximum number of times that one check lists the directory while waiting for two listings to agree on the damage.
 const SURVEYS_MAX: usize = 3;
-/// In a bucket, one in this many checks also reads the manifest and the oldest objects.
+/// In a bucket, only one in this many checks also reads the manifest and the oldest objects, because requests cost
+/// money.
 const THOROUGH_EVERY: usize = 3;
 
-/// What the cluster had written before a check began.
+/// The backups and log that the cluster had written before a check began, which the check expects to find in the
+/// repository.
 #[derive(Debug, Clone, Default)]
 pub struct Expected {
-    /// The index of its newest backup.
+    /// The log index of the cluster's newest backup.
     pub backup_index: Option<u64>,
-    /// The last index that it has archived or recorded as a gap.
+    /// The last log index that the cluster has archived or recorded as a gap.
     pub archived_index: Option<u64>,
-    /// The end of the last gap that it has recorded, and so knows of.
+    /// The last log index of the latest gap that the cluster has recorded. A recorded gap is not reported as damage.
     pub gap_last_index: Option<u64>,
     /// The segments that the caller has written since the last check.
     pub written: Vec<Segment>,
 }
 
-/// The result of a check.
+/// The result of a repository check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// The backup from which a restore starts.
+    /// The newest backup, from which a restore would start.
     pub newest: Option<Manifest>,
-    /// The last index that a restore from it reaches; `None` if it is incomplete.
+    /// The last log index that a restore from the newest backup reaches; `None` if that backup is missing or
+    /// incomplete.
     pub restorable_index: Option<u64>,
-    /// The wall time of that point; `None` also if only a wrong clock has given it one.
+    /// The wall time at `restorable_index`; `None` if there is no such index, or if the only known times lie in the
+    /// future.
     pub restorable_ms: Option<u64>,
-    /// The oldest point from which every later one can be restored; `None` while that is unknown, or with damage.
+    /// The oldest point from which every later point can be restored; `None` until the search for it has finished, or
+    /// if there is damage.
     pub oldest: Option<Oldest>,
-    /// What is missing or damaged, as a sentence.
+    /// A sentence that describes what is missing or damaged; `None` if the check found no damage.
     pub damage: Option<String>,
-    /// No segment marks the expected end of the archive, although a backup may include its entries.
+    /// True if no segment reaches the last index that the cluster has archived, even if a backup includes the missing
+    /// entries.
     pub lacks_end: bool,
 }
 
-/// Checks one cluster's directory again and again.
+/// Checks one cluster's directory periodically, and caches the listing between checks.
 #[derive(Debug, Default)]
 pub struct Checker {
-    /// `None` unless the last check found a backup and no damage.
+    /// The cached backup and segments; `None` unless the last check found a backup and no damage.
     chain: Option<Chain>,
-    /// The lengths with which segments were written, by their last and first index.
+    /// The confirmed length in bytes of each segment, keyed by (last index, first index).
     lengths: BTreeMap<(u64, u64), u64>,
-    /// Counts the checks, to take turns if there are too many objects for one.
+    /// The number of checks so far, used to rotate through the objects when one check cannot cover them all.
     turn: usize,
     oldest: oldest::Search,
 }
 
-/// A backup and the segments that follow it.
+/// A backup and the log segments that follow it: everything that a restore to the end of the archive reads.
 #[derive(Debug)]
 struct Chain {
     manifest: Manifest,
-    /// The names in `backups/`.
+    /// The object names in `backups/` at the time of the listing, kept to detect a new or deleted backup.
     names: Vec<String>,
-    /// The places of the file and of the segment with which the next check continues.
+    /// The positions at which the next check resumes: (index among the backup's files, index in `segments`).
     places: (usize, usize),
-    /// Ordered by their ends. They may overlap, and the first may end before the backup.
+    /// The segments, ordered by last index. They may overlap, and the first may end before the backup's index.
     segments: Vec<Segment>,
 }
 
 impl Checker {
-    /// Checks the directory. `now_ms` only serves to ignore times in the future.
+    /// Checks that the directory has the `expected` contents. `now_ms` only serves to ignore times in the future.
     ///
     /// # Errors
     /// If the repository cannot be read. Damage is part of the result.
@@ -96,7 +104,8 @@ impl Checker {
     ) -> Result<Checked> {
         let mut checked = self.check_newest(directory, expected, now_ms).await?;
         if let Some(chain) = &self.chain {
-            // Until the archive has caught up with the newest backup, what it lacks would look like a gap.
+            // Until the archive has caught up with the newest backup, the entries not yet archived would look like a
+            // gap, so keep the previous result.
             checked.oldest = if expected.archived_index >= Some(chain.manifest.snapshot.index) {
                 self.oldest.advance(directory, chain).await?
             } else {
@@ -129,7 +138,8 @@ impl Checker {
                 }
             }
         }
-        // A listing is not atomic, so a prune or an upload at the same time can look like damage once.
+        // A listing is not atomic, so a concurrent prune or upload can look like damage. List again until the damage is
+        // gone or is reported twice in a row.
         let mut checked = Checked::default();
         for _ in 0..SURVEYS_MAX {
             let before = checked.damage;
@@ -141,7 +151,8 @@ impl Checker {
         Ok(checked)
     }
 
-    /// Finds the newest backup and its segments by listing.
+    /// Lists the directory to find the newest backup and the segments after it, and checks them without using the
+    /// cached chain.
     async fn survey(
         &mut self,
         directory: &ClusterDirectory,
@@ -199,7 +210,8 @@ impl Checker {
         self.judge(directory, (chain, true), expected, now_ms).await
     }
 
-    /// Compares objects that exist with what is expected, and keeps the chain if nothing is missing.
+    /// Works out how far `chain` can be restored and compares that with `expected`. Caches the chain if there is no
+    /// damage. `is_survey` is true if the chain comes from a fresh listing.
     async fn judge(
         &mut self,
         directory: &ClusterDirectory,
@@ -252,8 +264,9 @@ impl Checker {
         Ok(checked)
     }
 
-    /// Compares some segments of unconfirmed length with their headers: first those whose length has changed, then the
-    /// newest. Returns one that differs.
+    /// Checks the lengths of unconfirmed segments against their headers, up to `CHECKED_HEADERS_MAX`: first the
+    /// segments whose length has changed, then the newest. Returns the earliest damaged segment and a description of
+    /// the damage.
     async fn broken_segment(
         &mut self,
         directory: &ClusterDirectory,
@@ -271,7 +284,7 @@ impl Checker {
             unconfirmed.extend(sample_segments(&chain.manifest, &chain.segments));
         }
         let mut broken = None;
-        // The earliest damage is named.
+        // Go from newest to oldest, so that `broken` ends up with the earliest damaged segment.
         unconfirmed.sort_by_key(|segment| std::cmp::Reverse(key(segment)));
         unconfirmed.dedup();
         for segments in unconfirmed.chunks(READS_MAX) {
@@ -290,7 +303,8 @@ impl Checker {
 }
 
 impl Chain {
-    /// Returns true if the backups are the same, and the objects whose turn it is are unchanged.
+    /// Returns true if the cached chain still matches the directory, as far as check number `turn` examines it. Each
+    /// check covers the newest segments, and one page each of the files and of the older segments.
     async fn is_there(&mut self, directory: &ClusterDirectory, turn: usize) -> Result<bool> {
         let is_thorough = !directory.store.is_metered() || turn.is_multiple_of(THOROUGH_EVERY);
         if is_thorough && !self.has_its_oldest_objects(directory).await? {
@@ -299,7 +313,8 @@ impl Chain {
         let manifest = &self.manifest;
         let (file, segment) = &mut self.places;
         let tried = manifest.files.get(turn % manifest.files.len());
-        // The newest segments are in every check, since they are what a rollback or an unmounted share loses.
+        // Every check includes the newest segments, since those are the ones that a rollback or an unmounted share
+        // loses.
         let (older, newest) =
             (self.segments).split_at(self.segments.len().saturating_sub(PAGE_OBJECTS / 2));
         Ok(directory.has_files(manifest, file).await?
@@ -308,8 +323,8 @@ impl Chain {
             && directory.has_segments(newest, &mut 0).await?)
     }
 
-    /// Returns true if the backups are the same, and the manifest and the objects that a lifecycle rule would move
-    /// first can be read.
+    /// Returns true if the set of backups is unchanged, and both the manifest and the objects that a bucket's lifecycle
+    /// rule would archive first can be read.
     async fn has_its_oldest_objects(&self, directory: &ClusterDirectory) -> Result<bool> {
         let manifest = &self.manifest;
         let listed = directory.list(BACKUPS).await?;
@@ -325,7 +340,8 @@ impl Chain {
 }
 
 impl ClusterDirectory {
-    /// Compares the lengths of as many of a backup's files as one request reaches, and moves `place` past them.
+    /// Returns true if a backup's files have their recorded lengths. Checks as many files as one request covers,
+    /// starting at position `place`, and advances `place` past them.
     async fn has_files(&self, manifest: &Manifest, place: &mut usize) -> Result<bool> {
         let objects = manifest
             .files
@@ -337,7 +353,8 @@ impl ClusterDirectory {
             .await
     }
 
-    /// The same for segments.
+    /// Returns true if the segments have their recorded lengths. Checks as many segments as one request covers,
+    /// starting at position `place`, and advances `place` past them.
     async fn has_segments(&self, segments: &[Segment], place: &mut usize) -> Result<bool> {
         let objects = segments
             .iter()
@@ -347,7 +364,8 @@ impl ClusterDirectory {
             .await
     }
 
-    /// Returns true if the manifest is unchanged, and the files that a lifecycle rule would move first can be read.
+    /// Returns true if the stored manifest equals `manifest`, and the files that a bucket's lifecycle rule would
+    /// archive first can be read.
     async fn can_read_backup(&self, manifest: &Manifest) -> Result<bool> {
         match self.manifest(&manifest.id).await {
             Ok(found) => Ok(found == *manifest
@@ -358,15 +376,15 @@ impl ClusterDirectory {
         }
     }
 
-    /// Returns true if the directory has this backup or one with a later id. Nodes that share a repository agree on
-    /// that.
+    /// Returns true if the directory has the backup `id` or a backup with a later id. All nodes that share a repository
+    /// get the same answer.
     pub async fn has_backup_since(&self, id: &str) -> Result<bool> {
         let listed = self.store.list(&self.subdirectory(BACKUPS), id).await?;
         Ok(!listed.is_empty())
     }
 }
 
-/// The first of these files of a backup that is missing, cannot be read or has the wrong length.
+/// Describes the first of `files` that is missing, unreadable or of the wrong length. Returns `None` if all are intact.
 async fn damaged_file<'a>(
     directory: &ClusterDirectory,
     manifest: &Manifest,

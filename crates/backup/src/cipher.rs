@@ -1,7 +1,7 @@
 //! Encryption and decryption of an object, one chunk at a time.
 //!
-//! age reads and writes through blocking streams. These adapters feed them from memory, so that no thread waits for the
-//! network.
+//! The `age` crate reads and writes through blocking streams. These adapters back the streams with memory buffers, so
+//! that no thread waits for the network.
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -16,7 +16,7 @@ use crate::limits::AGE_HEADER_BYTES_MAX;
 
 const IN_MEMORY: &str = "writing to memory cannot fail";
 
-/// Encrypts an object, or passes it on if there are no recipients.
+/// Encrypts an object chunk by chunk. Without recipients, the chunks pass through unchanged.
 pub(crate) struct Encrypter(Option<(StreamWriter<Pipe>, Pipe)>);
 
 impl Encrypter {
@@ -30,7 +30,7 @@ impl Encrypter {
         }))
     }
 
-    /// Takes the next chunk, and returns what there is to store so far.
+    /// Encrypts the next chunk, and returns the output produced since the last call.
     pub(crate) fn push(&mut self, chunk: Bytes) -> Bytes {
         let Some((writer, output)) = &mut self.0 else {
             return chunk;
@@ -39,7 +39,7 @@ impl Encrypter {
         output.drain()
     }
 
-    /// Returns the rest.
+    /// Ends the stream, and returns the remaining output.
     pub(crate) fn finish(self) -> Bytes {
         self.0.map_or_else(Bytes::new, |(writer, _)| {
             writer.finish().expect(IN_MEMORY).drain()
@@ -47,7 +47,8 @@ impl Encrypter {
     }
 }
 
-/// Decrypts an object for which [`Identities::check`] has passed, so that every failure means damage.
+/// Decrypts an object chunk by chunk. [`Identities::check`] must have passed for the object, so a failure means damage
+/// and not a wrong key.
 pub(crate) struct Decrypter {
     object: String,
     identities: Identities,
@@ -65,7 +66,7 @@ impl Decrypter {
         }
     }
 
-    /// Takes the next chunk, and returns the plaintext that has been authenticated since the last call.
+    /// Decrypts the next chunk, and returns the plaintext that has been authenticated since the last call.
     pub(crate) fn push(&mut self, chunk: &[u8], is_last: bool) -> Result<Bytes> {
         let buffered = {
             let mut input = self.input.lock();
@@ -76,7 +77,7 @@ impl Decrypter {
         let damaged = || Error::damaged(&self.object, "it fails the check of its encryption");
         let reader = match &mut self.reader {
             Some(reader) => reader,
-            // Reading the header cannot be resumed.
+            // Parsing of the age header cannot be resumed, so wait until the whole header must be buffered.
             None if buffered < AGE_HEADER_BYTES_MAX && !is_last => return Ok(Bytes::new()),
             None => self.reader.insert(
                 age::Decryptor::new_buffered(BufReader::new(self.input.clone()))
@@ -92,7 +93,7 @@ impl Decrypter {
     }
 }
 
-/// A queue of bytes. Reading an empty one fails with `WouldBlock` until it is closed.
+/// A shared in-memory byte queue. Reading from an empty queue fails with `WouldBlock` until the queue is closed.
 #[derive(Clone, Default)]
 struct Pipe(Arc<Mutex<Queue>>);
 

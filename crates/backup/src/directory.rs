@@ -1,4 +1,4 @@
-//! The directory of one cluster, and what can be read from it without a key.
+//! One cluster's directory in a repository, and the operations on it that need no decryption key.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -26,7 +26,8 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const PENDING: &str = "pending";
 const PROBES: &str = "probes";
 
-/// The backups and the archive of one history of a cluster. Nothing that is reached through it touches another cluster's.
+/// The backups and the archived log of one history of a cluster. Access through this type is confined to that cluster's
+/// objects.
 #[derive(Debug, Clone)]
 pub struct ClusterDirectory {
     pub(crate) store: Store,
@@ -37,9 +38,9 @@ pub struct ClusterDirectory {
 /// The finished backups of a cluster.
 #[derive(Debug, Default)]
 pub struct Backups {
-    /// Ordered by log index, then by number and id: the newest is last.
+    /// The backups whose manifests could be read, ordered by log index, then by number and id. The newest is last.
     pub readable: Vec<Manifest>,
-    /// Ordered by id.
+    /// The backups whose manifests could not be read, ordered by id.
     pub unreadable: Vec<Unreadable>,
 }
 
@@ -48,11 +49,11 @@ pub struct Backups {
 pub struct Unreadable {
     /// The backup's id.
     pub id: String,
-    /// What is wrong.
+    /// Why the backup cannot be read.
     pub error: Error,
 }
 
-/// Log entries that the cluster dropped before it could archive them.
+/// A range of log entries that the cluster dropped before they could be archived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Gap {
     /// The first missing index.
@@ -72,7 +73,7 @@ impl ClusterDirectory {
         }
     }
 
-    /// The directory of another history of the same cluster, which need not exist yet.
+    /// Returns the directory of another history of the same cluster. That directory need not exist yet.
     #[must_use]
     pub fn with_history(&self, history: u64) -> Self {
         Self {
@@ -81,7 +82,7 @@ impl ClusterDirectory {
         }
     }
 
-    /// The number of its history: 1 unless the cluster's nodes were reverted or cloned.
+    /// The number of this directory's history: 1 unless the cluster's nodes were reverted or cloned.
     pub fn history(&self) -> u64 {
         self.history
     }
@@ -91,12 +92,12 @@ impl ClusterDirectory {
         self.id
     }
 
-    /// Writes to the directory, encrypting for these recipients.
+    /// Returns a writer for this directory that encrypts for `recipients`.
     pub fn writer(&self, recipients: Recipients) -> Writer {
         Writer::new(self.clone(), recipients)
     }
 
-    /// Reads from the directory, decrypting with these identities.
+    /// Returns a reader for this directory that decrypts with `identities`.
     pub fn reader(&self, identities: Identities) -> Reader {
         Reader::new(self.clone(), identities)
     }
@@ -109,7 +110,7 @@ impl ClusterDirectory {
             for (id, result) in ids.iter().cloned().zip(join_all(reads).await) {
                 match result {
                     Ok(manifest) => backups.readable.push(manifest),
-                    // Pruned meanwhile.
+                    // The backup was pruned after the listing.
                     Err(Error::Missing { .. }) => {}
                     Err(
                         error @ (Error::Truncated { .. }
@@ -127,7 +128,7 @@ impl ClusterDirectory {
         Ok(backups)
     }
 
-    /// The recorded gaps, in ascending order.
+    /// Lists the recorded gaps in the archived log, in ascending order.
     pub async fn gaps(&self) -> Result<Vec<Gap>> {
         let listed = self.list(GAPS).await?;
         Ok(listed
@@ -136,12 +137,13 @@ impl ClusterDirectory {
             .collect())
     }
 
-    /// The highest archived index. Only the segments from `hint` on are listed, unless there are none.
+    /// Returns the highest archived log index. To save work, only segments that end at index `hint` or later are
+    /// listed, unless there are none.
     pub async fn archive_end(&self, hint: u64) -> Result<Option<u64>> {
         Ok(self.last_segment(hint).await?.map(|segment| segment.last))
     }
 
-    /// The segment that reaches furthest. `hint` is as for [`Self::archive_end`].
+    /// Returns the segment with the highest last index. `hint` shortens the listing, as for [`Self::archive_end`].
     pub async fn last_segment(&self, hint: u64) -> Result<Option<Segment>> {
         let mut segments = self.segments_from(hint).await?;
         if segments.is_empty() && hint > 0 {
@@ -150,7 +152,7 @@ impl ClusterDirectory {
         Ok(segments.pop())
     }
 
-    /// When the archive last changed; `None` if the store cannot tell.
+    /// Returns the time at which a segment was last added or removed; `None` if the store cannot tell.
     pub async fn archive_modified(&self) -> Option<SystemTime> {
         self.store.modified(&self.subdirectory(LOG)).await
     }
@@ -160,8 +162,8 @@ impl ClusterDirectory {
         Ok(!self.segments_from(index).await?.is_empty())
     }
 
-    /// What a segment shows of its last entry without a key; `None` if it is damaged, or was encrypted before version
-    /// 0.4.
+    /// Reads what a segment reveals about its last entry without a decryption key. Returns `None` if the segment is
+    /// damaged, or was encrypted before version 0.4.
     pub async fn last_entry(&self, segment: &Segment) -> Result<Option<LastEntry>> {
         let name = self.object(LOG, &segment.name());
         let object = self.store.describe(&name);
@@ -172,7 +174,8 @@ impl ClusterDirectory {
         (self.store.run(decode).await).or_else(|error| error.into_damage().map(|_| None))
     }
 
-    /// Checks that this node could write here, without adding an object each time.
+    /// Checks that this node can write to the repository. The probe object is named after the node, so repeated calls
+    /// add no objects.
     pub async fn try_write(&self, node_id: u64) -> Result<()> {
         let name = format!("{}/{PROBES}/{node_id}", self.id);
         self.store
@@ -181,7 +184,7 @@ impl ClusterDirectory {
             .map(drop)
     }
 
-    /// Reads the start of a segment, and checks it against the object's length.
+    /// Reads a segment's header, and checks the length recorded there against the object's length.
     pub(crate) async fn segment_header(&self, segment: &Segment) -> Result<Header> {
         let name = self.object(LOG, &segment.name());
         let mut download = self.store.download(&name).await?;
@@ -199,7 +202,7 @@ impl ClusterDirectory {
         })
     }
 
-    /// The segments that end at `index` or later, ordered by their ends.
+    /// Lists the segments that end at `index` or later, ordered by last index.
     pub(crate) async fn segments_from(&self, index: u64) -> Result<Vec<Segment>> {
         let after = match index {
             0 => String::new(),
@@ -212,7 +215,7 @@ impl ClusterDirectory {
         Ok(segments.flatten().collect())
     }
 
-    /// The segments that end from `first` through `last`, ordered by their ends.
+    /// Lists the segments whose last index is in `first..=last`, ordered by last index.
     pub(crate) async fn segments_between(&self, first: u64, last: u64) -> Result<Vec<Segment>> {
         let log = self.subdirectory(LOG);
         let after = format!("{first:020}");
@@ -228,7 +231,8 @@ impl ClusterDirectory {
         self.ids(BACKUPS).await
     }
 
-    /// The backups that are in progress or were interrupted, by id.
+    /// Reads the records of the backups that are in progress or were interrupted. Returns (backup id, record) pairs,
+    /// ordered by id.
     pub(crate) async fn pending(&self) -> Result<Vec<(String, Pending)>> {
         let mut pending = Vec::new();
         for id in self.ids(PENDING).await? {
@@ -277,12 +281,12 @@ impl ClusterDirectory {
             .await
     }
 
-    /// The store's name for one of the cluster's subdirectories.
+    /// Returns the path of one of the cluster's subdirectories, relative to the repository.
     pub(crate) fn subdirectory(&self, directory: &str) -> String {
         format!("{}/{directory}", self.root())
     }
 
-    /// The store's name for an object in one of the cluster's subdirectories.
+    /// Returns the path of an object in one of the cluster's subdirectories, relative to the repository.
     pub(crate) fn object(&self, directory: &str, name: &str) -> String {
         format!("{}/{directory}/{name}", self.root())
     }
@@ -302,7 +306,7 @@ impl fmt::Display for ClusterDirectory {
 }
 
 impl Gap {
-    /// Its name in `gaps/`, which says everything.
+    /// The gap's object name in `gaps/`. The name encodes every field, so a listing is enough to read the gaps.
     pub(crate) fn name(&self) -> String {
         let first = self.first;
         let last = self.last;
@@ -321,7 +325,7 @@ impl Gap {
     }
 }
 
-/// The name of a backup's manifest, and of its record in `pending/`.
+/// Returns the object name for backup `id`, which is used both for its manifest and for its record in `pending/`.
 pub(crate) fn json_name(id: &str) -> String {
     format!("{id}.json")
 }

@@ -20,7 +20,7 @@ struct Version {
     format: u64,
 }
 
-/// Encodes a struct. The first field is the checksum of all bytes after that field.
+/// Encodes a struct as a JSON document. The first field is a checksum of all the bytes that follow that field.
 pub(crate) fn encode<T: Serialize>(fields: &T) -> Bytes {
     let format = FORMAT;
     let text = serde_json::to_string_pretty(&Versioned { format, fields })
@@ -30,7 +30,7 @@ pub(crate) fn encode<T: Serialize>(fields: &T) -> Bytes {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(object: &str, bytes: &[u8]) -> Result<T> {
-    // The parser's own text may quote the object, which could be anything.
+    // Do not pass on the parser's message: it may quote the object, whose contents could be anything.
     let invalid = |error: serde_json::Error| {
         if error.is_eof() {
             Error::truncated(object, bytes.len() as u64)
@@ -38,7 +38,7 @@ pub(crate) fn decode<T: DeserializeOwned>(object: &str, bytes: &[u8]) -> Result<
             Error::damaged(object, format!("line {} is invalid", error.line()))
         }
     };
-    // The version comes first, since a later format may have another checksum.
+    // Check the format version first, since a later format may use a different checksum.
     let version: Version = serde_json::from_slice(bytes).map_err(invalid)?;
     check_format(object, version.format)?;
     match bytes.split_at_checked(opening(&[]).len()) {

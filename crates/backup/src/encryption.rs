@@ -1,7 +1,7 @@
 //! Tells whether a cluster's directory is encrypted, so that a writer without keys can refuse to add plaintext.
 //!
-//! The answer comes from the newest objects themselves and not from a marker, so it holds for the directories of every
-//! version, and changes once plaintext has been written on request.
+//! The answer comes from the newest objects themselves and not from a marker. It is therefore right for directories
+//! written by any version of Ordo, and changes once plaintext has been written deliberately.
 
 use crate::directory::{ClusterDirectory, Unreadable};
 use crate::error::Result;
@@ -9,9 +9,11 @@ use crate::manifest::Manifest;
 use crate::repository::Repository;
 
 impl ClusterDirectory {
-    /// Says why the directory counts as encrypted: its newest backup or its last segment is, or may be. An empty
-    /// directory counts like the history before it, or that of the cluster from which its own was restored.
-    /// `None` if it is not encrypted.
+    /// Returns the reason why the directory counts as encrypted, or `None` if it does not.
+    ///
+    /// A directory counts as encrypted if the newest backup or the last segment is encrypted, or may be. An empty
+    /// directory inherits the answer from the previous history, or else from the cluster from which this cluster was
+    /// restored.
     pub async fn encryption(&self) -> Result<Option<String>> {
         let (is_empty, reason) = self.own_encryption().await?;
         if !is_empty {
@@ -34,7 +36,8 @@ impl ClusterDirectory {
             .map(|reason| format!("this cluster was restored from {}, and {reason}", old.id())))
     }
 
-    /// Returns true if there is neither a backup nor a segment, and the reason.
+    /// Examines only this directory. Returns (whether it has neither a backup nor a segment, the reason why it counts
+    /// as encrypted).
     async fn own_encryption(&self) -> Result<(bool, Option<String>)> {
         let backups = self.backups().await?;
         let newest = backups.readable.last();

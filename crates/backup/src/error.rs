@@ -1,4 +1,4 @@
-//! What can go wrong with a repository.
+//! The errors of repository operations.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -11,7 +11,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// An error of a [`SnapshotSource`](crate::SnapshotSource).
 pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A failed operation. `object` is a path or an `s3://` URL. No text contains a secret or the contents of a backup.
+/// A failed repository operation. `object` is a path or an `s3://` URL. No message contains a secret or the contents of
+/// a backup.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "each variant's text shows its fields")]
 pub enum Error {
@@ -28,7 +29,7 @@ pub enum Error {
         object: String,
         cause: String,
     },
-    /// The operation may succeed if it is repeated.
+    /// A transient failure: the operation may succeed if retried.
     #[error("cannot {action} {object}: {cause}")]
     Unavailable {
         action: &'static str,
@@ -48,27 +49,27 @@ pub enum Error {
     /// An object that a backup or the archive needs does not exist.
     #[error("{object} is missing; {REPLACE}")]
     Missing { object: String },
-    /// An object is shorter than it was written.
+    /// An object is shorter than when it was written.
     #[error("{object} is truncated after {bytes} bytes; {REPLACE}")]
     Truncated { object: String, bytes: u64 },
-    /// An object has other contents than were written under its name.
+    /// An object's contents differ from what was written under that name.
     #[error("{object} is damaged: {what}; {REPLACE}")]
     Damaged { object: String, what: String },
-    /// An object is in a storage class from which it has to be restored before it can be read.
+    /// An object is in an archive storage class of the bucket, and cannot be read until it is restored from there.
     #[error(
         "{object} is in an archive storage class and cannot be read; exclude the repository from the bucket's \
          lifecycle transitions"
     )]
     Archived { object: String },
-    /// A later version wrote the object.
+    /// A later version of Ordo wrote the object, in a format that this version cannot read.
     #[error(
         "{object} has format {format}, but this version of Ordo reads only format {FORMAT}; use a newer version"
     )]
     NewerFormat { object: String, format: u64 },
-    /// The object is encrypted, and there is no identity.
+    /// The object is encrypted, and no private key was given.
     #[error("{object} is encrypted; pass its private key with --identity-file")]
     NoKey { object: String },
-    /// The object is encrypted for other identities.
+    /// The object is encrypted, and none of the given private keys matches.
     #[error(
         "wrong key: {object} is encrypted for {needed}, but the identity file has {given}; pass the matching file with \
          --identity-file"
@@ -78,7 +79,7 @@ pub enum Error {
         needed: String,
         given: String,
     },
-    /// The archive lacks entries that are needed.
+    /// The archive lacks the log entries `first` through `last`, which the restore needs.
     #[error(
         "the archive in {object} has a gap: log entries {first} to {last} are missing; use --until {} to stop before \
          the gap, or a backup that was taken after it",
@@ -92,7 +93,7 @@ pub enum Error {
     /// A segment of the archive is missing, truncated or damaged. The entries through `until` were read.
     #[error("{cause}: use --until {until} to stop before this segment")]
     Segment { cause: Box<Error>, until: u64 },
-    /// The snapshot could not be read, or differs from its description.
+    /// A file of the snapshot being backed up could not be read, or differs from its declared length or checksum.
     #[error("cannot read {file} of the snapshot")]
     Source {
         file: String,
@@ -138,7 +139,8 @@ impl Error {
         }
     }
 
-    /// Adds the index at which a restore can stop, if a segment cannot be read because of its own state.
+    /// Wraps the error of a missing, truncated or damaged segment with `until`, the last index that a restore can reach
+    /// without that segment. Other errors are returned unchanged.
     pub(crate) fn in_segment_after(self, until: u64) -> Self {
         match self {
             Self::Missing { .. } | Self::Truncated { .. } | Self::Damaged { .. } => Self::Segment {
@@ -149,8 +151,8 @@ impl Error {
         }
     }
 
-    /// What is wrong with an object, without the advice for a restore. Fails for an error that says nothing about the
-    /// object's state.
+    /// Turns an error about an object's state into a description of the damage, without the advice meant for a restore.
+    /// Any other error, such as a network failure, is returned as `Err`.
     pub(crate) fn into_damage(self) -> Result<String> {
         match self {
             Self::Missing { .. }
@@ -182,7 +184,7 @@ pub(crate) fn check_length(object: &str, bytes: u64, expected: u64) -> Result<()
     }
 }
 
-/// Fails unless this version reads the format.
+/// Fails unless this version of Ordo can read objects of the given format version.
 pub(crate) fn check_format(object: &str, format: u64) -> Result<()> {
     match format {
         0 => Err(Error::damaged(object, "it has no format version")),

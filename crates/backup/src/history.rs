@@ -1,7 +1,7 @@
 //! Keeps the histories of one cluster apart.
 //!
-//! Nodes that are reverted to an earlier state, or cloned, write other entries under indexes that the archive already
-//! has. They then record a fork, and continue in a directory of their own, so that no restore mixes the two.
+//! Nodes that are reverted to an earlier state, or cloned, write different entries at log indexes that the archive
+//! already has. Such nodes record a fork and continue in a new directory, so that no restore mixes the two histories.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,22 +11,22 @@ use crate::error::{Error, Result};
 use crate::manifest::time_text;
 
 const FORKS: &str = "forks";
-/// Histories that a description has.
+/// Maximum number of histories that `describe_histories` lists.
 const DESCRIBED_MAX: u64 = 20;
 
-/// The record of a history's beginning. The first history has none.
+/// The record that starts a new history of a cluster. The first history has no such record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fork {
-    /// The number of the new history, from 2.
+    /// The number of the new history: 2 or higher.
     pub history: u64,
-    /// When the difference was found, in milliseconds since 1970.
+    /// When the log was found to diverge from the archive, in milliseconds since 1970.
     pub found_ms: u64,
-    /// How the cluster's log differed from the history before.
+    /// How the cluster's log differed from the previous history.
     pub reason: String,
 }
 
 impl ClusterDirectory {
-    /// The record of the cluster's newest history, unless it has only one.
+    /// Reads the record that started the cluster's newest history; `None` if the cluster has never forked.
     pub async fn last_fork(&self) -> Result<Option<Fork>> {
         let listed = self.store.list(&self.forks(), "").await?;
         let mut names = listed
@@ -39,7 +39,8 @@ impl ClusterDirectory {
         let name = self.fork_name(history);
         let read = self.store.get(&name).await;
         let read = read.and_then(|bytes| document::decode(&self.store.describe(&name), &bytes));
-        // The name is all that keeps the histories apart.
+        // The history number in the object's name is enough to separate the histories, so a damaged record still
+        // counts.
         let fork = match read {
             Ok(fork) => fork,
             Err(error) => Fork {
@@ -50,7 +51,7 @@ impl ClusterDirectory {
         Ok(Some(Fork { history, ..fork }))
     }
 
-    /// The directory of the given history, or else of the newest.
+    /// Returns the directory of the given history, or of the newest history for `None`.
     pub async fn find_history(&self, history: Option<u64>) -> Result<Self> {
         let newest = self.last_fork().await?.map_or(1, |fork| fork.history);
         match history.unwrap_or(newest) {
@@ -62,8 +63,10 @@ impl ClusterDirectory {
         }
     }
 
-    /// Says when the archive of each history up to this one ends, in a line each. Only that tells them apart: the
-    /// original nodes begin another history too, if they find that a clone has written before them.
+    /// Returns one line for each history up to this one, saying where and when that history's archive ends.
+    ///
+    /// Only the end of the archive lets an operator tell histories apart. The number does not, because the original
+    /// nodes also start a new history if they find that a clone has written before them.
     pub async fn describe_histories(&self) -> Result<Vec<String>> {
         let mut lines = Vec::new();
         for history in self.history().saturating_sub(DESCRIBED_MAX) + 1..=self.history() {
@@ -83,7 +86,7 @@ impl ClusterDirectory {
         Ok(lines)
     }
 
-    /// Begins the history after this one, unless another node has just done so.
+    /// Records the start of the next history, unless another node has just done so.
     pub async fn fork(&self, found_ms: u64, reason: String) -> Result<Fork> {
         let fork = Fork {
             history: self.history() + 1,

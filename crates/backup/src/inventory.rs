@@ -1,4 +1,4 @@
-//! What a cluster's directory has, and which of it a restore needs.
+//! The contents of a cluster's directory, and the choice of the backup and segments that a restore needs.
 
 use crate::directory::{Backups, Gap};
 use crate::error::{Error, Result};
@@ -26,36 +26,38 @@ pub enum Until {
     End,
     /// After the entry with this index.
     Index(u64),
-    /// Before the first entry with a later wall time, in milliseconds since 1970.
+    /// Before the first entry whose wall time is later than this time, in milliseconds since 1970.
     Time(u64),
 }
 
-/// What a restore reads.
+/// The backup and the log segments that a restore reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePlan {
     /// The backup to start from.
     pub manifest: Manifest,
-    /// The segments that continue it without a gap, in order.
+    /// The segments that follow the backup without a gap, in log order.
     pub segments: Vec<Segment>,
-    /// Where to stop.
+    /// Where the restore stops.
     pub until: Until,
 }
 
-/// Consecutive log indexes, and their wall times in milliseconds since 1970, or 0 where none is known.
+/// A range of consecutive log indexes, with the wall times that it covers. Times are in milliseconds since 1970, or 0
+/// if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     /// The first index.
     pub first: u64,
     /// The last index.
     pub last: u64,
-    /// The earliest time.
+    /// The earliest wall time in the range.
     pub earliest_ms: u64,
-    /// The latest time.
+    /// The latest wall time in the range.
     pub latest_ms: u64,
 }
 
 impl Inventory {
-    /// The ranges of the log that the archive has, in ascending order. Between two of them is a gap.
+    /// Returns the ranges of the log that the archive has, in ascending order. Consecutive ranges are separated by a
+    /// gap.
     pub fn archived(&self) -> Vec<Span> {
         let spans = self.segments.iter().map(|segment| Span {
             first: segment.first,
@@ -66,7 +68,8 @@ impl Inventory {
         merge(spans.collect())
     }
 
-    /// The ranges of points that can be restored, in ascending order. Each begins with a backup.
+    /// Returns the ranges of the log to which a restore is possible, in ascending order. Each range begins with a
+    /// backup.
     pub fn restorable(&self) -> Vec<Span> {
         let archived = self.archived();
         let spans = self.backups.readable.iter().map(|backup| {
@@ -87,8 +90,9 @@ impl Inventory {
     /// Chooses the given backup, or else the newest that is not after `until`, and the segments that follow it.
     ///
     /// # Errors
-    /// If there is no such backup, if a later manifest is unreadable, if the archive has a gap before `until`, or if it
-    /// ends before an index. A time after the end of the archive is no error, since an idle cluster writes no entries.
+    /// If there is no such backup, if a later manifest is unreadable, if the archive has a gap before `until`, or if
+    /// `until` is an index beyond the end of the archive. A time after the end of the archive is not an error, since an
+    /// idle cluster writes no entries.
     pub fn plan(&self, backup: Option<&str>, until: Until) -> Result<RestorePlan> {
         let manifest = match backup {
             Some(id) => self.named(id, until)?,
@@ -164,7 +168,8 @@ impl Inventory {
         let chosen = readable
             .iter()
             .rfind(|backup| !until.precedes(&backup.snapshot));
-        // Falling back to an older backup could lose data silently, unless a readable one shows that it is too late.
+        // Silently falling back from an unreadable backup to an older one could lose data. An unreadable backup is
+        // ignored only if an earlier, readable backup is already past `until`.
         let newer = (unreadable.iter()).rfind(|unreadable| {
             let is_too_late =
                 |backup: &Manifest| backup.id < unreadable.id && until.precedes(&backup.snapshot);
@@ -227,7 +232,8 @@ fn merge(mut spans: Vec<Span>) -> Vec<Span> {
     spans.dedup_by(|next, span| {
         let touches = next.first <= span.last.saturating_add(1);
         if touches {
-            // A time from a clock that was ahead must not remain the end of the span.
+            // If the next span's time is far earlier than this span's, this span's time came from a clock that was
+            // ahead. Replace it.
             let was_ahead = next.last >= span.last
                 && (1..span.latest_ms.saturating_sub(CLOCK_SKEW_MS_MAX)).contains(&next.latest_ms);
             if was_ahead || next.latest_ms > span.latest_ms {
@@ -243,7 +249,7 @@ fn merge(mut spans: Vec<Span>) -> Vec<Span> {
     spans
 }
 
-/// Repeats the error of an unreadable manifest.
+/// Clones the error of an unreadable manifest, since `Error` does not implement `Clone`.
 fn copy_of(error: &Error) -> Error {
     match error {
         Error::Truncated { object, bytes } => Error::truncated(object, *bytes),

@@ -16,11 +16,12 @@ use crate::limits::{RECIPIENTS_MAX, SETTINGS_FILE_BYTES_MAX};
 const RECIPIENT_PREFIX: &str = "age1pq1";
 const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
 
-/// The public keys for which files and log are encrypted. The default has none, and encrypts nothing.
+/// The public keys for which backup files and the archived log are encrypted, each with its fingerprint. The default is
+/// empty, and encrypts nothing.
 #[derive(Clone, Default)]
 pub struct Recipients(Arc<Vec<(String, pq::Recipient)>>);
 
-/// The private keys with which files and log are read. The default has none.
+/// The private keys that decrypt backup files and the archived log, each with its fingerprint. The default is empty.
 #[derive(Clone, Default)]
 pub struct Identities(Arc<Vec<(String, pq::Identity)>>);
 
@@ -30,7 +31,7 @@ pub struct GeneratedKey {
     pub identity: String,
     /// The public key.
     pub recipient: String,
-    /// The short name of the pair in manifests and errors.
+    /// The short identifier of the key pair, as shown in manifests and error messages.
     pub fingerprint: String,
 }
 
@@ -46,11 +47,11 @@ pub fn generate_key() -> GeneratedKey {
 }
 
 impl Recipients {
-    /// Parses public keys. Their order and repetitions do not matter.
+    /// Parses public keys. Order and duplicates are ignored.
     pub fn parse(keys: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
         let mut parsed = Vec::new();
         for (place, key) in keys.into_iter().enumerate() {
-            // The text is never shown: it may be a private key.
+            // Never quote the text in the error: it may be a private key given by mistake.
             let key = recipient(key.as_ref().trim())
                 .map_err(|what| Error::Invalid(format!("recipient {} {what}", place + 1)))?;
             parsed.push((fingerprint(&key), key));
@@ -66,7 +67,8 @@ impl Recipients {
         Ok(Self(Arc::new(parsed)))
     }
 
-    /// Reads a file with one public key on each line, and at least one. Lines that begin with `#` are comments.
+    /// Reads a file of public keys, one per line. The file must have at least one key. Lines that begin with `#` are
+    /// comments.
     pub fn read(path: &Path) -> Result<Self> {
         let text = read_settings("recipients file", path)?;
         let invalid = |what| Error::Invalid(format!("the recipients file {path:?}: {what}"));
@@ -76,7 +78,7 @@ impl Recipients {
         }
     }
 
-    /// Returns true if nothing is encrypted.
+    /// Returns true if there are no keys, so that nothing is encrypted.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -92,8 +94,8 @@ impl Recipients {
 }
 
 impl Identities {
-    /// Parses the text of an identity file: one private key on each line, and at least one. Lines that begin with `#`
-    /// are comments.
+    /// Parses the text of an identity file, which has one private key per line and at least one key. Lines that begin
+    /// with `#` are comments.
     pub fn parse(text: &str) -> Result<Self> {
         let mut parsed = Vec::new();
         for (number, line) in lines(text) {
@@ -122,7 +124,8 @@ impl Identities {
             .map_err(|error| Error::Invalid(format!("the identity file {path:?}: {error}")))
     }
 
-    /// Fails unless one of the keys opens an object that is encrypted for these fingerprints, or there are none.
+    /// Checks that one of the private keys can decrypt `object`, which is encrypted for the fingerprints in `needed`.
+    /// An empty `needed` means that the object is not encrypted.
     pub(crate) fn check(&self, object: &str, needed: &[String]) -> Result<()> {
         if needed.is_empty() || self.0.iter().any(|(name, _)| needed.contains(name)) {
             return Ok(());
@@ -160,7 +163,7 @@ impl fmt::Debug for Identities {
 /// Length of a fingerprint in hexadecimal digits.
 pub(crate) const FINGERPRINT_BYTES: usize = 16;
 
-/// Tells keys apart. It protects nothing, so it need not be a cryptographic hash.
+/// Returns a short identifier for a public key. No security depends on it, so the hash need not be cryptographic.
 fn fingerprint(key: &pq::Recipient) -> String {
     format!("{:016x}", xxh3_64(key.to_string().as_bytes()))
 }
@@ -181,14 +184,14 @@ fn recipient(text: &str) -> Result<pq::Recipient, String> {
     })
 }
 
-/// The lines that are neither empty nor comments, with their numbers.
+/// Returns the lines that are neither empty nor comments, each with its 1-based line number.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..)
         .zip(text.lines().map(str::trim))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// Reads a small text file that a setting names.
+/// Reads a small text file named by a setting, such as a key file. `kind` names the file in error messages.
 pub(crate) fn read_settings(kind: &str, path: &Path) -> Result<String> {
     if path.to_string_lossy().starts_with(IDENTITY_PREFIX) {
         return Err(Error::Invalid(format!(

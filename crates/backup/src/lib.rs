@@ -1,8 +1,8 @@
 //! The backup repository: backups and archived log, in a directory or an S3 bucket.
 //!
-//! A [`Repository`] has one [`ClusterDirectory`] for each cluster. Its [`Writer`] uploads snapshots and log segments,
-//! and its [`Reader`] downloads and verifies them. Files and log entries are opaque to this crate. The layout is
-//! described in `docs/internals/backup-format.md`.
+//! A [`Repository`] has one [`ClusterDirectory`] for each cluster. A [`RepositoryWriter`] uploads snapshots and log
+//! segments to that directory, and a [`RepositoryReader`] downloads and verifies them. Files and log entries are opaque
+//! to this crate. The layout is described in `docs/internals/backup-format.md`.
 
 mod check;
 mod cipher;

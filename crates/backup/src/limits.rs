@@ -1,48 +1,49 @@
-//! The bounds of a repository and of its transfers.
+//! Size, count and time limits of a repository and of its transfers.
 
-/// The format that this version writes, and the highest that it reads.
+/// The repository format version that this code writes, and the highest that it reads.
 pub(crate) const FORMAT: u32 = 1;
 
-/// Greatest length of a segment's entries, with [`ENTRY_OVERHEAD_BYTES`](crate::ENTRY_OVERHEAD_BYTES) for each.
+/// Maximum total size of a segment's entries, counting [`ENTRY_OVERHEAD_BYTES`](crate::ENTRY_OVERHEAD_BYTES) for each.
 pub const SEGMENT_BYTES_MAX: usize = 128 << 20;
-/// Greatest length of an object that is read into memory: a segment, plus the overhead of its encryption.
+/// Maximum size of an object that is read into memory: a full segment plus encryption overhead.
 pub(crate) const OBJECT_BYTES_MAX: usize = SEGMENT_BYTES_MAX + (1 << 20);
-/// Most files in a backup.
+/// Maximum number of files in a backup.
 pub(crate) const FILES_MAX: usize = 100_000;
-/// Greatest length of a file's name. Its object's name must fit into 255 bytes.
+/// Maximum length of a snapshot file's name. The object name derived from it must fit into 255 bytes.
 pub(crate) const FILE_NAME_BYTES_MAX: usize = 128;
-/// Most objects in one directory: three years of a segment every 10 seconds.
+/// Maximum number of objects in one directory: enough for a segment every 10 seconds for three years.
 pub(crate) const LISTED_MAX: usize = 10_000_000;
-/// Most recipients, each of which adds 1.6 kB to every object.
+/// Maximum number of encryption recipients. Each adds 1.6 kB to every object.
 pub(crate) const RECIPIENTS_MAX: usize = 16;
-/// Greatest length of an age header.
+/// Maximum size of the header of an age-encrypted object.
 pub(crate) const AGE_HEADER_BYTES_MAX: usize = 64 << 10;
-/// Greatest length of a file with keys, credentials or CAs.
+/// Maximum size of a file of keys, credentials or CA certificates.
 pub(crate) const SETTINGS_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Unit of reading, checksumming and encrypting.
+/// Size of the chunks in which files are read, checksummed and encrypted.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 /// Length of every part of a multipart upload but the last. S3 requires at least 5 MiB.
 pub(crate) const PART_BYTES: usize = 8 << 20;
-/// Files that are downloaded at once.
+/// Maximum number of files that are downloaded concurrently.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
-/// Segments or manifests that are read at once.
+/// Maximum number of segments or manifests that are read concurrently.
 pub(crate) const READS_MAX: usize = 16;
-/// No further segment is prefetched while this many bytes are.
+/// Prefetching of segments pauses once this many bytes are in flight or buffered.
 pub(crate) const PREFETCH_BYTES: u64 = 64 << 20;
 
-/// Objects that S3 lists for one request, and that a check asks for at once.
+/// Number of objects in one page of an S3 listing. A repository check also compares objects in batches of this size.
 pub(crate) const PAGE_OBJECTS: usize = 1_000;
-/// Headers of segments that one check reads.
+/// Maximum number of segment headers that one repository check reads.
 pub(crate) const CHECKED_HEADERS_MAX: usize = 64;
-/// Claims of restores that are read, from the latest on.
+/// Maximum number of restore claims that are read, newest first. Also limits the length of a chain of successor
+/// clusters.
 pub(crate) const RESTORES_READ_MAX: usize = 1_000;
 
-/// Greatest difference between two wall clocks that are both taken to be right.
+/// Maximum clock skew that is tolerated. A wall time further ahead than this is attributed to a wrong clock.
 pub const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 /// Age at which an unfinished backup or a temporary file counts as abandoned.
 pub(crate) const ABANDONED_AFTER_MS: u64 = 24 * 3_600_000;
-/// Ids that a backup tries, one for each second from its start on.
+/// Maximum number of ids that a new backup tries. An id is the start time in seconds, and each attempt adds one second.
 pub(crate) const ID_ATTEMPTS_MAX: u64 = 100;
 
 const _: () = assert!(RECIPIENTS_MAX * 2_048 <= AGE_HEADER_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! Where a repository is.
+//! The location of a repository.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,13 +9,13 @@ use crate::error::Error;
 /// A directory, or `s3://bucket/prefix`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
-    /// A directory of this machine.
+    /// A directory in the local file system.
     Directory(PathBuf),
     /// A bucket.
     S3 {
         /// The bucket's name.
         bucket: String,
-        /// The directory in the bucket, without slashes around it; may be empty.
+        /// The key prefix in the bucket, without leading or trailing slashes; may be empty.
         prefix: String,
     },
 }

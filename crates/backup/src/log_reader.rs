@@ -1,4 +1,4 @@
-//! Reading the archived log in order.
+//! Reads the archived log in order.
 
 use std::collections::VecDeque;
 
@@ -12,13 +12,14 @@ use crate::limits::{PREFETCH_BYTES, READS_MAX};
 use crate::segment::{self, Entry, Segment};
 use crate::store::joined;
 
-/// The entries after a backup: consecutive, each once, and up to the plan's end. Segments are fetched ahead in tasks.
+/// Reads the archived entries after a backup, in order and without duplicates, up to the end of the restore plan.
+/// Background tasks prefetch the segments.
 #[derive(Debug)]
 pub struct LogReader {
     directory: ClusterDirectory,
     identities: Identities,
     until: Until,
-    /// The last index that was returned, or the backup's.
+    /// The index of the last entry returned; initially the backup's index.
     index: u64,
     waiting: VecDeque<Segment>,
     fetching: VecDeque<(Segment, JoinHandle<Result<Vec<Entry>>>)>,
@@ -40,7 +41,8 @@ impl LogReader {
         }
     }
 
-    /// The next entries, at least one; `None` at the end. After an error, the next call tries the same segment again.
+    /// Returns the next non-empty batch of entries; `None` at the end. After an error, the next call retries the same
+    /// segment.
     pub async fn next(&mut self) -> Result<Option<Vec<Entry>>> {
         loop {
             self.prefetch();
@@ -94,7 +96,7 @@ impl LogReader {
         }
     }
 
-    /// Puts the segments that are being fetched back into the queue.
+    /// Aborts the prefetches, and puts their segments back at the front of the queue.
     fn stop_fetching(&mut self) {
         while let Some((segment, task)) = self.fetching.pop_back() {
             task.abort();

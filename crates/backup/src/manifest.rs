@@ -13,25 +13,25 @@ use crate::segment::Segment;
 /// A file of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// Its name: letters, digits, `.`, `_` and `-`, and not `.` first.
+    /// The file name. It consists of letters, digits, `.`, `_` and `-`, and does not start with `.`.
     pub name: String,
-    /// Its length.
+    /// The file's length.
     pub bytes: u64,
-    /// CRC-32C of its contents.
+    /// CRC-32C of the file's contents.
     pub crc32c: u32,
 }
 
-/// The state that a snapshot contains.
+/// Metadata about the state that a snapshot contains.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotInfo {
     /// The last applied log index.
     pub index: u64,
-    /// The term of that entry.
+    /// The term of the last applied entry.
     pub term: u64,
-    /// Milliseconds since 1970. No entry in the state has a later wall time.
+    /// An upper bound on the wall times of all entries in the state, in milliseconds since 1970.
     pub wall_time_ms: u64,
-    /// The state's wall time when the snapshot began; later entries may be missing. `None` if no entry had a time yet,
-    /// and before version 0.7.
+    /// The state's wall time when the snapshot began. Entries with a later time may be missing from the snapshot.
+    /// `None` if no entry had a time yet, and in manifests written before version 0.7.
     #[serde(default)]
     pub complete_through_ms: Option<u64>,
     /// The cluster's incarnation.
@@ -42,54 +42,57 @@ pub struct SnapshotInfo {
     pub node_id: u64,
 }
 
-/// The archive of a cluster when it was backed up.
+/// The state of a cluster's log archive at the time of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveInfo {
-    /// Its repository, as the nodes name it.
+    /// The location of the archive's repository, as configured on the nodes.
     pub location: String,
-    /// An index that it had reached; `None` unless the backup is known to be in the same repository.
+    /// A log index that the archive had reached; `None` unless the backup is known to be in the same repository as the
+    /// archive.
     pub index: Option<u64>,
 }
 
-/// A finished backup. It is stored unencrypted, and has nothing of any message.
+/// The description of a finished backup. A manifest is stored unencrypted, and contains no message data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The backup's name, such as `20261226T155152Z`.
     pub id: String,
-    /// The cluster whose state it has.
+    /// The cluster that was backed up.
     pub cluster_id: Uuid,
-    /// When it started, in milliseconds since 1970.
+    /// When the backup started, in milliseconds since 1970.
     pub created_ms: u64,
-    /// Above that of every backup that was finished when it started, whatever the clocks said; 0 before version 0.3.
+    /// Orders backups independently of clocks: higher than the number of every backup that had finished when this one
+    /// started. 0 in manifests written before version 0.3.
     #[serde(default)]
     pub number: u64,
-    /// The cluster's archive at that time; `None` if it had none, and before version 0.3.
+    /// The cluster's log archive at the time of the backup; `None` if there was no archive, and in manifests written
+    /// before version 0.3.
     #[serde(default)]
     pub archive: Option<ArchiveInfo>,
-    /// The state that it has.
+    /// Metadata about the snapshot that was backed up.
     pub snapshot: SnapshotInfo,
-    /// Fingerprints of the keys for which its files are encrypted.
+    /// Fingerprints of the public keys for which the files are encrypted; empty without encryption.
     pub recipients: Vec<String>,
-    /// Its files.
+    /// The files of the backup.
     pub files: Vec<StoredFile>,
 }
 
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
-    /// Its name in the snapshot.
+    /// The file's name in the snapshot.
     pub name: String,
-    /// Its length before encryption.
+    /// The file's length before encryption.
     pub bytes: u64,
-    /// CRC-32C of its contents before encryption.
+    /// CRC-32C of the file's contents before encryption.
     pub crc32c: u32,
-    /// The backup that uploaded it.
+    /// The id of the backup that uploaded the file. Later backups reuse the object.
     pub uploaded_by: String,
-    /// The length of its object.
+    /// The length of the stored object, after any encryption.
     pub stored_bytes: u64,
 }
 
-/// A backup in progress, whose files and log a prune must keep.
+/// The record of a backup in progress. A prune must keep the files that it names, and the log after its index.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Pending {
     pub(crate) created_ms: u64,
@@ -110,8 +113,10 @@ impl Manifest {
         !self.recipients.is_empty()
     }
 
-    /// When the state was taken. The snapshot's own time is the latest of all its entries, so it stays too late once a
-    /// leader's clock was ahead.
+    /// Returns the time at which the snapshot was taken, in milliseconds since 1970.
+    ///
+    /// The snapshot's wall time is the maximum over all entries, so it stays too high after a leader's clock was ahead.
+    /// In that case the backup's creation time is used.
     pub fn time_ms(&self) -> u64 {
         match self.snapshot.wall_time_ms {
             ms if ms > self.created_ms.saturating_add(CLOCK_SKEW_MS_MAX) => self.created_ms,
@@ -119,8 +124,8 @@ impl Manifest {
         }
     }
 
-    /// The time that this backup and these consecutive segments reach. Times after `now_ms` are from a wrong clock, and
-    /// do not count.
+    /// Returns the wall time that a restore of this backup and the consecutive `segments` reaches. Times after
+    /// `now_ms`, beyond the tolerated skew, come from a wrong clock and are ignored.
     pub fn reached_ms(&self, segments: &[Segment], now_ms: u64) -> Option<u64> {
         let is_past = |ms: &u64| (1..=now_ms.saturating_add(CLOCK_SKEW_MS_MAX)).contains(ms);
         let later = segments
@@ -129,17 +134,19 @@ impl Manifest {
         let times = later.flat_map(|segment| [segment.earliest_ms, segment.latest_ms]);
         let complete_ms = self.snapshot.complete_through_ms.unwrap_or(u64::MAX);
         let backup_ms = Some(self.time_ms().min(complete_ms)).filter(is_past);
-        // The backup's time may be that of its creation, which is later than the entries after it.
+        // Prefer the segments' times. The backup's time may be its creation time, which can be later than the entries
+        // that follow the snapshot.
         times.rev().find(is_past).or(backup_ms)
     }
 
-    /// The name of a file's object in `files/`. It includes the uploader, so no object is ever written twice.
+    /// Returns the name of a file's object in `files/`. The name includes the id of the uploading backup, so no object
+    /// is ever overwritten.
     pub(crate) fn object_name(&self, file: &StoredFile) -> String {
         let content = content_name(&file.name, file.bytes, file.crc32c, &self.recipients);
         format!("{content}-{}", file.uploaded_by)
     }
 
-    /// Checks everything that becomes part of a path.
+    /// Validates the fields that become part of a path: the file names and the ids of the uploading backups.
     pub(crate) fn check(&self) -> Result<(), String> {
         check_names(self.files.iter().map(|file| file.name.as_str()))?;
         match self.files.iter().find(|file| !is_id(&file.uploaded_by)) {
@@ -149,7 +156,7 @@ impl Manifest {
     }
 }
 
-/// The part of an object's name that is the same for all uploads of a file.
+/// Returns the prefix of the object name that is shared by all uploads of the same file with the same recipients.
 pub(crate) fn content_name(name: &str, bytes: u64, crc32c: u32, recipients: &[String]) -> String {
     let keys = match recipients {
         [] => "plain".to_owned(),
@@ -158,13 +165,13 @@ pub(crate) fn content_name(name: &str, bytes: u64, crc32c: u32, recipients: &[St
     format!("{name}-{bytes}-{crc32c:08x}-{keys}")
 }
 
-/// The [`content_name`] in an object's name; `None` if no backup wrote the object.
+/// Extracts the [`content_name`] from an object's name; `None` if the name is not one that a backup writes.
 pub(crate) fn content_of(object_name: &str) -> Option<&str> {
     let (content, id) = object_name.rsplit_once('-')?;
     is_id(id).then_some(content)
 }
 
-/// Checks that these are distinct, plain file names.
+/// Checks that the names are distinct, plain file names, and that there are between 1 and `FILES_MAX` of them.
 pub(crate) fn check_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> Result<(), String> {
     if !(1..=FILES_MAX).contains(&names.len()) {
         let count = names.len();
@@ -194,7 +201,7 @@ pub fn time_text(ms: u64) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-/// The id of a backup that starts in this second.
+/// Returns the id for a backup that starts at `ms`: the UTC time to the second, such as `20260105T080000Z`.
 pub(crate) fn id_at(ms: u64) -> String {
     format!("{}Z", &time_text(ms).replace(['-', ':'], "")[..15])
 }

@@ -1,7 +1,8 @@
 //! Marks that tell a cluster's nodes that another cluster has superseded theirs.
 //!
-//! A mark is outside the cluster's directory, which operators delete when they no longer need its backups. Its removal
-//! is recorded in its place, because a missing object proves nothing: a share that is not mounted looks the same.
+//! A mark is stored outside the cluster's directory, because operators delete that directory when they no longer need
+//! the backups. Removing a mark overwrites it with a tombstone, because a missing object proves nothing: an unmounted
+//! share looks the same.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -16,21 +17,22 @@ use crate::store::Store;
 
 const MARKS: &str = "superseded";
 
-/// A cluster's mark, or the record of its removal.
+/// The record that a cluster is superseded, or the tombstone left when an operator removes that record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The cluster that it is about.
+    /// The cluster that is marked.
     pub cluster_id: Uuid,
-    /// The cluster that supersedes it; `None` after a removal, or if the object is damaged.
+    /// The cluster that supersedes the marked cluster; `None` after a removal, or if the object is damaged.
     pub successor_id: Option<Uuid>,
     /// True if an operator has removed the mark.
     pub is_removed: bool,
-    /// In milliseconds since 1970. It is later than that of the record before it, whatever the clocks say.
+    /// When the record was written, in milliseconds since 1970. Always later than the record that it replaces, whatever
+    /// the clocks say.
     pub written_ms: u64,
 }
 
 impl Mark {
-    /// Says by which cluster and when, in words that follow "superseded".
+    /// Returns a phrase to follow the word "superseded", such as "by cluster ID at TIME".
     pub fn describe(&self) -> String {
         match self.successor_id {
             Some(id) => format!("by cluster {id} at {}", time_text(self.written_ms)),
@@ -40,9 +42,9 @@ impl Mark {
 }
 
 impl ClusterDirectory {
-    /// Reads the cluster's mark, which applies to all its histories. One that is damaged counts as set.
+    /// Reads the cluster's mark, which applies to all histories of the cluster. A damaged mark counts as set.
     pub async fn mark(&self) -> Result<Option<Mark>> {
-        // A network file system would otherwise answer from its cache of missing names.
+        // Open the parent directories first, or a network file system could answer from its negative lookup cache.
         for directory in ["", MARKS] {
             self.store.modified(directory).await;
         }
@@ -53,7 +55,8 @@ impl ClusterDirectory {
             Err(Error::Missing { .. }) => Ok(None),
             Err(error) => {
                 error.into_damage()?;
-                // A proxy's error page must not stop a cluster.
+                // The unreadable response may be a proxy's error page, which must not stop a cluster. Confirm by
+                // listing that the mark exists.
                 let listed = self.store.list(MARKS, "").await?;
                 let exists = listed
                     .iter()
@@ -68,7 +71,7 @@ impl ClusterDirectory {
         }
     }
 
-    /// Says that the cluster is superseded, for whoever is about to rely on its backups.
+    /// Returns a warning if the cluster is superseded, for an operator who is about to rely on its backups.
     pub async fn superseded_warning(&self) -> Result<Option<String>> {
         let mark = self.mark().await?.filter(|mark| !mark.is_removed);
         Ok(mark.map(|mark| {
@@ -81,12 +84,14 @@ impl ClusterDirectory {
         }))
     }
 
-    /// Lets the cluster serve again, and marks the clusters that had superseded it, which are abandoned. Returns the
-    /// mark that it had here. The removal is recorded even without one, since nodes may remember a mark that the
-    /// repository has lost.
+    /// Removes the cluster's mark so that the cluster serves again, and marks its abandoned successors as superseded in
+    /// turn. Returns the removed mark, if one was set.
+    ///
+    /// The tombstone is written even if there was no mark, since nodes may remember a mark that the repository has
+    /// lost.
     pub async fn remove_mark(&self, now_ms: u64) -> Result<Option<Mark>> {
         let before = self.mark().await?;
-        // First, so that a second run after a failure still finds them.
+        // Mark the successors first: the tombstone erases the link to them, which a retry after a failure needs.
         if let Some(abandoned) = before.and_then(|mark| mark.successor_id) {
             let repository = Repository::of(self.store.clone());
             repository.mark_chain(abandoned, self.id(), now_ms).await?;
@@ -109,7 +114,8 @@ impl ClusterDirectory {
         };
         let name = self.mark_name();
         self.store.put(&name, document::encode(&mark)).await?;
-        // Files are private, so the nodes could not read a mark that root has written.
+        // Files are readable only by their owner, so give the mark the owner of the cluster's directory. Otherwise the
+        // nodes could not read a mark written by root.
         if let Store::Directory(directory) = &self.store {
             for written in [MARKS, &name] {
                 directory
@@ -126,14 +132,15 @@ impl ClusterDirectory {
 }
 
 impl Repository {
-    /// Returns true if the cluster has a directory or a mark here. Otherwise its nodes probably use another repository.
+    /// Returns true if the cluster has a directory or a mark in this repository. If not, the cluster's nodes probably
+    /// use another repository.
     pub async fn knows(&self, cluster_id: Uuid) -> Result<bool> {
         Ok(self.clusters().await?.contains(&cluster_id)
             || self.cluster(cluster_id).mark().await?.is_some())
     }
 
-    /// Marks `old` as superseded by `new`, and so the clusters that have superseded `old` before: when a restore is
-    /// repeated, those are the ones that serve. Returns the marked clusters, beginning with `old`.
+    /// Marks `old` as superseded by `new`. Earlier successors of `old` are marked too, because when a restore is
+    /// repeated, they are the clusters that are still serving. Returns the marked clusters, beginning with `old`.
     pub async fn supersede(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
         if old == new {
             return Err(Error::Invalid(format!(
@@ -151,8 +158,10 @@ impl Repository {
         self.mark_chain(old, new, now_ms).await
     }
 
-    /// The one of these clusters that has superseded all the others, directly or through further restores. It is not enough
-    /// that only one has no mark: the successor of the others may have no directory yet, and that one may be unrelated.
+    /// Returns the cluster in `ids` that has superseded all the others, directly or through further restores.
+    ///
+    /// Being the only unmarked cluster is not enough. The real successor may have no directory yet, and the unmarked
+    /// cluster may be unrelated.
     pub(crate) async fn common_successor(&self, ids: &[Uuid]) -> Result<Option<Uuid>> {
         let mut common = None;
         for id in ids {
@@ -166,14 +175,15 @@ impl Repository {
         Ok(common.filter(|id| ids.contains(id)))
     }
 
-    /// The cluster that serves in place of this one, or this one if it has no mark. `None` if a mark is unreadable.
+    /// Follows the marks from cluster `id` to the cluster that now serves in its place, which is `id` itself if
+    /// unmarked. Returns `None` if a mark is unreadable.
     pub(crate) async fn last_successor(&self, id: Uuid) -> Result<Option<Uuid>> {
         let last = self.chain(id, None).await?.pop();
         let unmarked = last.filter(|(_, mark)| mark.is_none_or(|mark| mark.is_removed));
         Ok(unmarked.map(|(id, _)| id))
     }
 
-    /// The cluster `old` and its successors before `end`, in order, each with its mark.
+    /// Returns the cluster `old` and its successors in order, each with its mark, stopping before the cluster `end`.
     async fn chain(&self, old: Uuid, end: Option<Uuid>) -> Result<Vec<(Uuid, Option<Mark>)>> {
         let mut chain: Vec<(Uuid, Option<Mark>)> = Vec::new();
         let mut next = Some(old);
@@ -195,9 +205,11 @@ impl Repository {
 
     async fn mark_chain(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
         let chain = self.chain(old, Some(new)).await?;
-        // From the end, so that a second run after a failure still finds the rest.
+        // Mark from the end of the chain, so that a retry after a failure can still follow the links to the unmarked
+        // rest.
         for (id, before) in chain.iter().rev() {
-            // These credentials may not be allowed to write what others have written already.
+            // Skip a mark that is already right: these credentials may not be allowed to overwrite another writer's
+            // object.
             if before.and_then(|mark| mark.successor_id) != Some(new) {
                 let cluster = self.cluster(*id);
                 cluster.write_mark(Some(new), *before, now_ms).await?;

@@ -1,5 +1,5 @@
-//! Finds and deletes the backups that no cluster writes to or prunes any more: those of superseded clusters, and of the
-//! histories before a revert. They keep contents that have long been erased from the cluster that serves.
+//! Finds and deletes the backups that no cluster writes to or prunes any more: those of superseded clusters, and those
+//! of the histories before a revert. Such backups keep message contents that the serving cluster has long since erased.
 
 use crate::directory::{BACKUPS, ClusterDirectory, FILES, GAPS, LOG, PENDING};
 use crate::error::{Error, Result};
@@ -7,8 +7,8 @@ use crate::prune::Pruned;
 use crate::repository::Repository;
 
 impl ClusterDirectory {
-    /// The other directories of this repository that are obsolete and not empty: the earlier histories of this cluster, and
-    /// all histories of superseded clusters.
+    /// Returns the other directories of this repository that are obsolete and not empty: the earlier histories of this
+    /// cluster, and all histories of superseded clusters.
     pub async fn obsolete_backups(&self) -> Result<Vec<Self>> {
         let repository = Repository::of(self.store.clone());
         let mut found = Vec::new();
@@ -33,7 +33,8 @@ impl ClusterDirectory {
     /// Deletes all backups and the whole archive of this history. The cluster's mark stays.
     ///
     /// # Errors
-    /// Nothing is deleted unless a successor or a later history has a backup in this repository, and the newest has all its files.
+    /// Nothing is deleted unless a successor or a later history has a backup in this repository, and the newest such
+    /// backup has all its files.
     pub async fn delete_obsolete(&self, dry_run: bool) -> Result<Pruned> {
         let repository = Repository::of(self.store.clone());
         let serving = repository.last_successor(self.id()).await?;
@@ -54,7 +55,7 @@ impl ClusterDirectory {
         };
         serving.check_backup(&newest).await?;
         let mut deleted = Pruned::default();
-        // The manifests go first, so that an interrupted run leaves no backup that lacks its files.
+        // Delete the manifests first, so that an interrupted run leaves no backup with missing files.
         for directory in [BACKUPS, PENDING, FILES, LOG, GAPS] {
             let listed = self.list(directory).await?;
             if [FILES, LOG].contains(&directory) {
@@ -84,7 +85,8 @@ impl ClusterDirectory {
         (self.id(), self.history()) == (other.id(), other.history())
     }
 
-    /// Returns true if the cluster's mark names a successor. An unreadable mark may be the record of a removal.
+    /// Returns true if the cluster's mark names a successor. An unreadable mark does not count, since it may be a
+    /// tombstone.
     async fn is_superseded(&self) -> Result<bool> {
         let mark = self.mark().await?;
         Ok(mark.is_some_and(|mark| mark.successor_id.is_some()))

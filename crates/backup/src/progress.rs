@@ -1,9 +1,9 @@
-//! How far a transfer is.
+//! Progress reporting for uploads and downloads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Byte counts of an upload or a download. Clones share them.
+/// The byte counters of an upload or a download. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct Progress(Arc<Counts>);
 
@@ -19,7 +19,7 @@ impl Progress {
         self.0.done.load(Ordering::Relaxed)
     }
 
-    /// Bytes to transfer; 0 until that is known.
+    /// Total bytes to transfer; 0 until the total is known.
     pub fn total(&self) -> u64 {
         self.0.total.load(Ordering::Relaxed)
     }

@@ -1,8 +1,9 @@
-//! Deleting old backups, and the files and log that only they need.
+//! Deletes old backups, and the files and log segments that only they need.
 //!
-//! There is no lock. A backup records itself as pending, and then reuses only files that a manifest names. A prune
-//! deletes manifests, and then reads what is pending. So either the backup does not see the manifest, or the prune sees
-//! the backup. Since manifests go first, an interrupted prune leaves only complete backups.
+//! Prunes and backups take no lock. A backup first records itself as pending, and then reuses only files that a
+//! manifest names. A prune first deletes manifests, and then reads the pending records. So either the backup does not
+//! see the deleted manifest, or the prune sees the backup. Since manifests are deleted first, an interrupted prune
+//! leaves only complete backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,21 +13,23 @@ use crate::limits::{ABANDONED_AFTER_MS, CLOCK_SKEW_MS_MAX};
 use crate::manifest::{Manifest, Pending, content_of};
 use crate::segment::Segment;
 
-/// How much later than its interval a scheduled backup may start before the clock is doubted.
+/// By how much the time between two scheduled backups may exceed the interval before a clock jump is suspected.
 const LATE_MS_MAX: u64 = 10_000;
-/// How long after the newest backup a prune without a schedule believes its clock.
+/// An unscheduled prune trusts its clock only up to this long after the newest backup. Beyond that, the newest backup's
+/// age counts as 0.
 const UNSCHEDULED_MS_MAX: u64 = 3_600_000;
 
-/// Which backups to keep: those that either rule keeps, and always the newest.
+/// The retention policy for backups. A backup is kept if either rule keeps it, and the newest backup is always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Retention {
     /// Keeps this many of the newest backups.
     pub keep: Option<u32>,
-    /// Keeps what is needed to restore any point in this time before now, which includes the last backup before it.
+    /// The length of the period before now in which every point must stay restorable. The last backup before the period
+    /// is kept too.
     pub keep_for_ms: Option<u64>,
 }
 
-/// What a prune deleted, or would delete.
+/// What a prune deleted, or would delete in a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pruned {
     /// The ids of the remaining backups, oldest first.
@@ -37,25 +40,25 @@ pub struct Pruned {
     pub files: u64,
     /// The number of deleted log segments.
     pub segments: u64,
-    /// The total length of those files and segments.
+    /// The total size of the deleted files and segments.
     pub bytes: u64,
 }
 
-/// What finished and pending backups need.
+/// The objects that a prune must keep because finished or pending backups need them.
 #[derive(Default)]
 struct Needed {
     objects: BTreeSet<String>,
-    /// Any upload of these files may be in use.
+    /// The content names of the files of pending backups. A pending backup may reuse any upload of such a file.
     contents: BTreeSet<String>,
-    /// The lowest index of a finished backup.
+    /// The lowest log index of any finished backup that is kept.
     finished_index: Option<u64>,
-    /// The lowest index of a pending backup.
+    /// The lowest log index of any pending backup.
     pending_index: Option<u64>,
 }
 
 impl ClusterDirectory {
-    /// Deletes the backups that `retention` does not keep, and then the files and log that no backup needs. The last
-    /// segment stays, since it marks the end of the archive.
+    /// Deletes the backups that `retention` does not keep, and then the files and log segments that no backup needs.
+    /// The last segment stays, since it marks the end of the archive.
     ///
     /// # Errors
     /// Nothing is deleted if a manifest is unreadable, or if a file of the newest backup is missing or truncated.
@@ -63,8 +66,8 @@ impl ClusterDirectory {
         self.prune_with(retention, None, now_ms, dry_run).await
     }
 
-    /// Like [`Self::prune`], for backups that are taken every `interval_ms`. A longer time between two of them may be a
-    /// step of the clock, and counts as one interval at most.
+    /// Prunes like [`Self::prune`], for backups that are taken every `interval_ms`. A longer time between two backups
+    /// may be due to a clock jump, and counts as at most one interval.
     pub async fn prune_scheduled(
         &self,
         retention: Retention,
@@ -84,7 +87,7 @@ impl ClusterDirectory {
     ) -> Result<Pruned> {
         retention.check()?;
         let backups = self.all_manifests().await?;
-        // Only objects that are listed here are deleted, so none of a backup that starts later.
+        // Only files in this listing can be deleted, which protects the uploads of any backup that starts later.
         let mut files = self.file_lengths().await?;
         if let Some(newest) = backups.last() {
             self.check_files(newest, &files)?;
@@ -92,7 +95,8 @@ impl ClusterDirectory {
         let abandoned_ms = now_ms.saturating_sub(ABANDONED_AFTER_MS);
         let (abandoned, pending): (Vec<_>, Vec<_>) = (self.pending().await?.into_iter())
             .partition(|(_, pending)| pending.created_ms < abandoned_ms);
-        // A backup withdraws its manifest if it finds itself abandoned, so it must not displace another.
+        // A backup that is treated as abandoned may still withdraw its manifest, so it must not push an older backup
+        // out of retention.
         let is_settled = |backup: &Manifest| abandoned.iter().all(|(id, _)| *id != backup.id);
         let settled = backups
             .iter()
@@ -109,7 +113,8 @@ impl ClusterDirectory {
             self.delete(BACKUPS, names).await?;
             let names = abandoned.iter().map(|(id, _)| json_name(id)).collect();
             self.delete(PENDING, names).await?;
-            // A backup writes its manifest before it stops being pending, so it is seen at least once.
+            // A backup writes its manifest before deleting its pending record, so reading in this order sees every
+            // backup at least once.
             needed.add_pending(&self.pending().await?);
             needed.add_finished(&self.all_manifests().await?);
         }
@@ -138,7 +143,7 @@ impl ClusterDirectory {
         Ok(pruned)
     }
 
-    /// Fails if a manifest is unreadable, since it may need any file.
+    /// Reads all manifests. Fails if one is unreadable, since that backup could need any file.
     async fn all_manifests(&self) -> Result<Vec<Manifest>> {
         let mut backups = self.backups().await?;
         match backups.unreadable.pop() {
@@ -168,7 +173,8 @@ impl ClusterDirectory {
         })
     }
 
-    /// The segments and gaps that end before every backup; none until there is a finished one.
+    /// Returns the segments and gap records that end at or before the index of every backup, except those that mark the
+    /// end of the archive. Returns nothing until there is a finished backup.
     async fn unneeded_log(&self, needed: &Needed) -> Result<(Vec<Segment>, Vec<Gap>)> {
         let Some(finished) = needed.finished_index else {
             return Ok(Default::default());
@@ -193,7 +199,8 @@ impl Retention {
         Err(Error::Invalid(text.to_owned()))
     }
 
-    /// The place of the oldest backup to keep. All later ones are kept too.
+    /// Returns the position of the oldest backup to keep, given the backups' ages from oldest to newest. All later
+    /// backups are kept too.
     fn first_kept(self, ages_ms: &[u64]) -> usize {
         let by_count = ages_ms
             .len()
@@ -206,8 +213,8 @@ impl Retention {
     }
 }
 
-/// How old the backups are at least, in their order. `now_ms` and any of their times may come from a wrong clock, so
-/// an age is the sum of the credible times between later backups.
+/// Returns a lower bound on the age of each backup, in the order of `backups`. `now_ms` and the backups' times may come
+/// from a wrong clock, so an age is the sum of the plausible intervals between that backup, the later backups and now.
 fn ages_ms(backups: &[Manifest], interval_ms: Option<u64>, now_ms: u64) -> Vec<u64> {
     let mut ages_ms = Vec::new();
     let mut later_ms = now_ms;
@@ -218,7 +225,8 @@ fn ages_ms(backups: &[Manifest], interval_ms: Option<u64>, now_ms: u64) -> Vec<u
         let time_ms = time_ms.unwrap_or(later_ms);
         let between_ms = later_ms.saturating_sub(time_ms);
         sum_ms = sum_ms.saturating_add(match interval_ms {
-            // The newest backup has its time from the same clock as `now_ms`, so the two confirm nothing.
+            // An overlong interval may be a clock jump. The two latest intervals then count as 0: the newest backup got
+            // its time from the same clock as `now_ms`, so it does not confirm that clock.
             Some(interval_ms) if between_ms > interval_ms.saturating_add(LATE_MS_MAX) => {
                 if place < 2 { 0 } else { interval_ms }
             }
@@ -250,7 +258,8 @@ impl Needed {
         self.pending_index = indexes.chain(self.pending_index).min();
     }
 
-    /// Also true for an object that no backup wrote.
+    /// Returns true if the object `name` must be kept: a backup needs it, or it is a foreign object that no backup
+    /// wrote.
     fn has_file(&self, name: &str) -> bool {
         self.objects.contains(name)
             || content_of(name).is_none_or(|content| self.contents.contains(content))

@@ -1,4 +1,4 @@
-//! Downloading a backup.
+//! Downloads and verifies a backup.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -29,12 +29,13 @@ pub struct Reader {
     identities: Identities,
 }
 
-/// What the downloads of one backup share.
+/// The state shared by the concurrent file downloads of one backup.
 struct Transfer<'a> {
     manifest: &'a Manifest,
     directory: &'a Path,
     progress: &'a Progress,
-    /// Stops the others once one has failed. They are not dropped, since their threads would go on writing.
+    /// Set when one download fails, to stop the others. Dropping their futures would not do, since their blocking
+    /// threads would go on writing.
     has_failed: AtomicBool,
 }
 
@@ -49,7 +50,7 @@ struct Target {
     crc32c: u32,
 }
 
-/// A file that is deleted when this is dropped, unless the path has been taken.
+/// A guard that deletes the file at this path when dropped, unless `keep` was called.
 struct Unfinished(PathBuf);
 
 impl Reader {
@@ -65,24 +66,24 @@ impl Reader {
         &self.directory
     }
 
-    /// Fails if the backup is encrypted and none of the identities opens it.
+    /// Fails if the backup is encrypted and none of the private keys can decrypt it.
     pub fn check_key(&self, manifest: &Manifest) -> Result<()> {
         let object = format!("the backup {} in {}", manifest.id, self.directory);
         self.identities.check(&object, &manifest.recipients)
     }
 
-    /// The entries that follow the plan's backup.
+    /// Returns a reader for the log entries that follow the plan's backup.
     pub fn log(&self, plan: &RestorePlan) -> LogReader {
         LogReader::new(self.directory.clone(), self.identities.clone(), plan)
     }
 
-    /// The entries of one segment.
+    /// Downloads and decodes the entries of one segment.
     pub async fn entries(&self, segment: Segment) -> Result<Vec<Entry>> {
         fetch(self.directory.clone(), self.identities.clone(), segment).await
     }
 
-    /// Downloads, verifies and syncs the files of a backup, into a directory that exists and has none of their names. A
-    /// failure leaves the directory as it was.
+    /// Downloads, verifies and syncs the files of a backup. `directory` must exist and contain no file of the same
+    /// name. A failure leaves the directory as it was.
     pub async fn download(
         &self,
         manifest: &Manifest,
@@ -132,7 +133,7 @@ impl Reader {
             .await
     }
 
-    /// Returns `None` if it stopped because another file has failed.
+    /// Downloads and verifies one file. Returns `None` if the download was stopped because another file failed.
     async fn download_file(
         &self,
         transfer: &Transfer<'_>,
@@ -218,7 +219,7 @@ impl Unfinished {
 impl Drop for Unfinished {
     fn drop(&mut self) {
         if !self.0.as_os_str().is_empty() {
-            // The error that led here is the one to report.
+            // Ignore a failure to clean up: the error that aborted the download is the one to report.
             let _ = fs::remove_file(&self.0);
         }
     }

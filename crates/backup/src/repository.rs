@@ -18,16 +18,16 @@ use crate::s3::{RETRY, RETRY_IN_COMMANDS, S3Settings};
 use crate::store::{Bucket, Directory, Store};
 
 const CLAIMS: &str = "incarnations";
-/// Clusters that an error describes.
+/// Maximum number of clusters that an error message lists.
 const CLUSTERS_SHOWN_MAX: usize = 20;
 
-/// An opened location.
+/// A handle to a backup repository: a directory or bucket with the backups of one or more clusters.
 #[derive(Debug, Clone)]
 pub struct Repository {
     store: Store,
 }
 
-/// A restore's claim of an incarnation, which no other restore from the repository may then use.
+/// A restore's claim on an incarnation number, which no other restore from the repository may then use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// The new incarnation.
@@ -41,12 +41,14 @@ pub struct Claim {
 }
 
 impl Repository {
-    /// Checks the settings, and reads the credentials and the CAs. The location itself is not accessed yet.
+    /// Opens a repository: checks the settings, and reads the credentials and the CA certificates. The location itself
+    /// is not accessed yet.
     pub fn open(location: &Location, settings: &S3Settings) -> Result<Self> {
         Self::open_with(location, settings, RETRY)
     }
 
-    /// Like [`Self::open`], but a request that fails for a temporary reason is retried for at least 10 s.
+    /// Opens a repository like [`Self::open`], but retries transient request failures for at least 10 s, as a one-off
+    /// command needs.
     pub fn open_for_command(location: &Location, settings: &S3Settings) -> Result<Self> {
         Self::open_with(location, settings, RETRY_IN_COMMANDS)
     }
@@ -69,7 +71,8 @@ impl Repository {
         Ok(Self { store })
     }
 
-    /// A repository on any store, for simulations. It starts no threads, and uses randomness only to encrypt.
+    /// Creates a repository on any object store, for simulations. The repository starts no threads, and uses randomness
+    /// only to encrypt.
     pub fn on_store(store: Arc<dyn ObjectStore>) -> Self {
         let store = Store::Bucket(Arc::new(Bucket {
             store,
@@ -85,13 +88,13 @@ impl Repository {
         Self { store }
     }
 
-    /// The directory of a cluster, which need not exist yet. The first write creates it, and the repository's directory
-    /// if its parent exists.
+    /// Returns the directory of a cluster, which need not exist yet. The first write creates it, and also creates the
+    /// repository's root directory if the root's parent exists.
     pub fn cluster(&self, id: Uuid) -> ClusterDirectory {
         ClusterDirectory::new(self.store.clone(), id)
     }
 
-    /// The clusters that have a directory. Fails if the repository's directory or bucket does not exist.
+    /// Lists the clusters that have a directory. Fails if the repository's directory or bucket does not exist.
     pub async fn clusters(&self) -> Result<Vec<Uuid>> {
         let directories = self.store.directories().await?;
         let mut ids: Vec<Uuid> = (directories.iter())
@@ -105,7 +108,8 @@ impl Repository {
         Ok(ids)
     }
 
-    /// The existing directory of the given cluster, of the only one, or of the one that has superseded all others.
+    /// Returns the existing directory of cluster `id`. Without an id, picks the only cluster, or the one that has
+    /// superseded all others.
     pub async fn find_cluster(&self, id: Option<Uuid>) -> Result<ClusterDirectory> {
         let ids = self.clusters().await?;
         let id = match id {
@@ -130,7 +134,7 @@ impl Repository {
         }
     }
 
-    /// One line for each cluster.
+    /// Describes the clusters for an error message, one line each.
     async fn describe(&self, ids: &[Uuid]) -> Result<String> {
         let mut text = String::new();
         let restores = self.restores().await?;
@@ -165,7 +169,7 @@ impl Repository {
         Ok(text)
     }
 
-    /// The incarnations that restores have claimed, in ascending order.
+    /// Lists the incarnations that restores have claimed, in ascending order.
     pub async fn claims(&self) -> Result<Vec<u64>> {
         let listed = self.store.list(CLAIMS, "").await?;
         let claims = listed
@@ -174,7 +178,7 @@ impl Repository {
         Ok(claims.filter_map(|number| number.parse().ok()).collect())
     }
 
-    /// The latest restores and recoveries that have claimed an incarnation, oldest first. Damaged claims are left out.
+    /// Reads the claims of the latest restores and recoveries, oldest first. Damaged claims are skipped.
     pub async fn restores(&self) -> Result<Vec<Claim>> {
         let numbers = self.claims().await?;
         let mut restores = Vec::new();

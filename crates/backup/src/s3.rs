@@ -1,4 +1,4 @@
-//! The settings and credentials of a bucket, and the client made from them.
+//! The settings and credentials for an S3 bucket, and the client built from them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::location::Location;
 
 const REGION_DEFAULT: &str = "us-east-1";
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// Time limit for the answer to a request, and for each further piece of a download.
+/// Timeout for the response to a request, and for each further chunk of a download.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 pub(crate) const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
@@ -27,7 +27,8 @@ pub(crate) const RETRY: RetryConfig = RetryConfig {
     max_retries: 4,
     retry_timeout: Duration::from_secs(90),
 };
-/// A command has nobody who repeats it, and a restore would lose hours of work to a few seconds of throttling.
+/// The more patient retry policy of CLI commands. Nothing reruns a failed command, and a restore could otherwise lose
+/// hours of work to a few seconds of throttling.
 pub(crate) const RETRY_IN_COMMANDS: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_secs(1),
@@ -41,7 +42,7 @@ const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
 
-/// How to reach a bucket.
+/// The settings for connecting to an S3 bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct S3Settings {
     /// The server's URL. Default: Amazon S3 in the region.
@@ -53,11 +54,11 @@ pub struct S3Settings {
     pub credentials_file: Option<PathBuf>,
     /// A PEM file with the CAs to trust instead of the system's.
     pub ca: Option<PathBuf>,
-    /// Allows an `http://` endpoint beyond loopback.
+    /// Whether an `http://` endpoint is allowed on a host other than loopback.
     pub allow_http: bool,
 }
 
-/// What matters of an endpoint's URL.
+/// The properties of an S3 endpoint's URL that decide the TLS and proxy settings.
 #[derive(Clone, Copy)]
 struct Endpoint {
     is_http: bool,
@@ -98,7 +99,8 @@ impl S3Settings {
         Ok(())
     }
 
-    /// Builds a client from checked settings. Also returns the secrets, which errors must not repeat.
+    /// Builds a client from settings that have passed `check`. Also returns the secrets, so that they can be redacted
+    /// from errors.
     pub(crate) fn connect(
         &self,
         bucket: &str,
@@ -110,12 +112,13 @@ impl S3Settings {
         };
         let mut secrets = vec![credential.secret_key.clone()];
         secrets.extend(credential.token.clone());
-        // With a provider of its own, the client never asks a metadata service for credentials.
+        // With an explicit credential provider, the client never asks an instance metadata service for credentials.
         let mut builder = AmazonS3Builder::new()
             .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
             .with_bucket_name(bucket)
             .with_region(self.region.as_deref().unwrap_or(REGION_DEFAULT))
-            // Object Lock requires a checksum. The signature already needs this digest, so it is computed only once.
+            // S3 Object Lock requires a checksum. The request signature already needs the SHA-256, so this choice costs
+            // no extra hashing.
             .with_checksum_algorithm(Checksum::SHA256)
             .with_retry(retry)
             .with_client_options(self.client_options()?);
@@ -140,7 +143,7 @@ impl S3Settings {
                 .with_allow_http(endpoint.is_http)
                 .with_no_system_certificates(endpoint.is_http);
             if endpoint.is_loopback {
-                // A proxy that is never used is the only way to turn off those of the environment.
+                // The only way to disable the proxies from the environment is to configure a proxy that is never used.
                 options = options
                     .with_proxy_url(url)
                     .with_proxy_excludes("localhost,127.0.0.0/8,::1");
@@ -163,7 +166,7 @@ impl S3Settings {
 }
 
 impl Endpoint {
-    /// Parses a URL strictly: the client panics at one that it cannot sign.
+    /// Parses a URL strictly, because the S3 client panics on a URL that it cannot sign.
     fn parse(url: &str) -> Result<Self> {
         if url.contains(['@', '?']) {
             return Err(Error::Invalid(
@@ -206,7 +209,7 @@ impl Endpoint {
     }
 }
 
-/// Reads a file in the form of an environment file, or of AWS's `credentials` with a single profile.
+/// Reads credentials from an environment file, or from an AWS `credentials` file with a single profile.
 fn credential_in(path: &Path) -> Result<AwsCredential> {
     let text = read_settings("S3 credentials file", path)?;
     let origin = format!("the S3 credentials file {path:?}");

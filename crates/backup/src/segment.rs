@@ -1,4 +1,4 @@
-//! A segment of the archived log: its name and its bytes.
+//! The name and the binary format of a segment of the archived log.
 
 use bytes::{Buf, BufMut, Bytes};
 use sha2::{Digest, Sha256};
@@ -9,52 +9,52 @@ use crate::error::{Error, Result, check_format, check_length};
 use crate::keys::{FINGERPRINT_BYTES, Identities, Recipients};
 use crate::limits::{FORMAT, SEGMENT_BYTES_MAX};
 
-/// Bytes that a segment adds to each entry: its length and its wall time.
+/// The overhead that a segment adds to each entry, for the entry's length and wall time.
 pub const ENTRY_OVERHEAD_BYTES: usize = 12;
 
 const MAGIC: &[u8; 8] = b"ORDOARCH";
 pub(crate) const HEADER_BYTES: usize = 76;
-/// Where the bytes begin that the checksum covers.
+/// The offset of the first byte that the segment's checksum covers.
 const CHECKED_FROM: usize = 16;
-/// An encrypted segment has its last entry's term and hash among the fingerprints of its keys, each after one of these
-/// letters. Earlier versions take them for keys that they do not have.
+/// Prefixes of two pseudo-fingerprints in an encrypted segment's header, which hold the last entry's term (`T`) and
+/// hash (`H`). Versions before 0.4 treat them as keys that they do not have.
 const TERM_MARK: char = 'T';
 const HASH_MARK: char = 'H';
 
-/// A committed log entry.
+/// A committed log entry, as stored in the archive.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its log index.
+    /// The entry's log index.
     pub index: u64,
-    /// Its wall time in milliseconds since 1970; 0 if it has none.
+    /// The entry's wall time in milliseconds since 1970; 0 if it has none.
     pub wall_time_ms: u64,
-    /// Its encoding, which is opaque to the repository.
+    /// The encoded entry, which is opaque to the repository.
     pub data: Bytes,
 }
 
 impl std::fmt::Debug for Entry {
-    /// Leaves out the data, which has payloads.
+    /// Omits the data, which contains message payloads.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "entry {} of {} bytes", self.index, self.data.len())
     }
 }
 
-/// What a segment shows of its last entry without a key.
+/// What can be read about a segment's last entry without a decryption key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LastEntry {
-    /// The entry of a segment that is not encrypted.
+    /// The whole entry, from an unencrypted segment.
     Plain(Entry),
-    /// What the header of an encrypted one says.
+    /// The entry's term and hash, from the header of an encrypted segment.
     Encrypted {
         /// The entry's term.
         term: u64,
-        /// The hash of its data.
+        /// The first 60 bits of the SHA-256 of the entry's data.
         hash: u64,
     },
 }
 
 impl LastEntry {
-    /// Returns true if it is this entry.
+    /// Returns true if the segment's last entry has the same data as `entry`.
     pub fn is(&self, entry: &Entry) -> bool {
         match self {
             Self::Plain(own) => own.data == entry.data,
@@ -64,29 +64,31 @@ impl LastEntry {
 }
 
 impl Entry {
-    /// The first 60 bits of its SHA-256, which fit into a mark.
+    /// Returns the first 60 bits of the data's SHA-256, which fit into the 15 hexadecimal digits of a
+    /// pseudo-fingerprint.
     fn hash(&self) -> u64 {
         (&Sha256::digest(&self.data)[..]).get_u64() >> 4
     }
 }
 
-/// A segment, as a listing shows it.
+/// A segment of the archived log, as described by its object's name and length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Segment {
-    /// The index of its first entry.
+    /// The log index of the segment's first entry.
     pub first: u64,
-    /// The index of its last entry.
+    /// The log index of the segment's last entry.
     pub last: u64,
-    /// The lowest wall time of its entries; 0 if none has one.
+    /// The lowest wall time of the segment's entries; 0 if no entry has a time.
     pub earliest_ms: u64,
-    /// The highest wall time of its entries; 0 if none has one.
+    /// The highest wall time of the segment's entries; 0 if no entry has a time.
     pub latest_ms: u64,
-    /// The length of its object.
+    /// The length of the stored object.
     pub stored_bytes: u64,
 }
 
 impl Segment {
-    /// Its name in `log/`. The last index comes first, so that a listing from an index on has all later entries.
+    /// The segment's object name in `log/`. The last index comes first, so that a listing that starts at an index
+    /// returns every segment with that entry or a later one.
     pub(crate) fn name(&self) -> String {
         format!(
             "{:020}-{:020}-{}-{}.seg",
@@ -94,7 +96,7 @@ impl Segment {
         )
     }
 
-    /// The reverse of [`name`](Self::name).
+    /// Parses an object name produced by [`name`](Self::name); `None` for any other name.
     pub(crate) fn parse(name: &str, stored_bytes: u64) -> Option<Self> {
         let mut numbers = name.strip_suffix(".seg")?.split('-');
         let mut next = || numbers.next()?.parse::<u64>().ok();
@@ -114,13 +116,14 @@ impl Segment {
     }
 }
 
-/// What the first [`HEADER_BYTES`] of a segment say.
+/// The information decoded from the first [`HEADER_BYTES`] of a segment.
 pub(crate) struct Header {
     pub(crate) is_encrypted: bool,
 }
 
 impl Header {
-    /// Checks the format and the length of an object that has `bytes` and begins with `start`.
+    /// Decodes the header from `start`, the beginning of an object whose total length is `bytes`. Checks the format
+    /// version and the recorded length.
     pub(crate) fn decode(object: &str, mut start: Bytes, bytes: u64) -> Result<Self> {
         if start.len() < HEADER_BYTES {
             return Err(Error::truncated(object, start.len() as u64));
@@ -235,7 +238,8 @@ pub(crate) fn decode(
     decode_entries(segment, body).ok_or_else(|| malformed(object))
 }
 
-/// The same for what it shows of its last entry.
+/// Decodes what a segment reveals about its last entry without a key: the entry itself, or the term and hash if the
+/// segment is encrypted.
 pub(crate) fn last_entry(
     object: &str,
     cluster_id: Uuid,
@@ -263,7 +267,7 @@ fn malformed(object: &str) -> Error {
     Error::damaged(object, "its contents do not match its header")
 }
 
-/// Checks the header, and returns its fingerprints and the bytes after them.
+/// Validates a segment's header, and returns the key fingerprints and the body that follows them.
 fn open(
     object: &str,
     cluster_id: Uuid,
@@ -291,7 +295,7 @@ fn open(
     Ok((fingerprints, rest))
 }
 
-/// Checks the format, the length and the checksum, and returns the bytes after them.
+/// Checks a segment's format version, length and checksum, and returns the bytes after those fields.
 fn check_frame(object: &str, bytes: Bytes) -> Result<Bytes> {
     Header::decode(object, bytes.clone(), bytes.len() as u64)?;
     let checksum = (&bytes[CHECKED_FROM - 4..]).get_u32_le();

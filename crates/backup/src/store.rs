@@ -1,4 +1,5 @@
-//! Objects by name, in a directory or a bucket. Names are relative to the repository, with `/` between directories.
+//! A store of named objects, backed by a directory or a bucket. Names are relative to the repository, with `/` between
+//! directories.
 
 mod bucket;
 mod directory;
@@ -17,7 +18,8 @@ pub(crate) use directory::{Directory, sync_directory};
 use crate::error::{Error, Result, check_length};
 use crate::limits::{CHUNK_BYTES, LISTED_MAX, OBJECT_BYTES_MAX, PAGE_OBJECTS};
 
-/// Where objects are kept. An object appears completely or not at all, and is durable once its write has returned.
+/// The storage backend of a repository. An object appears completely or not at all, and is durable once the write has
+/// returned.
 #[derive(Clone)]
 pub(crate) enum Store {
     Directory(Directory),
@@ -26,7 +28,7 @@ pub(crate) enum Store {
 
 /// An object in a listing.
 pub(crate) struct Listed {
-    /// Its name within the directory.
+    /// The object's name within the listed directory.
     pub(crate) name: String,
     pub(crate) bytes: u64,
 }
@@ -37,14 +39,14 @@ pub(crate) struct Download {
     chunks: BoxStream<'static, Result<Bytes>>,
 }
 
-/// An object that is being written. Dropping it discards what was written.
+/// An object that is being written. Dropping the upload discards the data written so far.
 pub(crate) enum Upload {
     Directory(directory::Upload),
     Bucket(bucket::Upload),
 }
 
 impl Store {
-    /// The path or URL of an object, for people; of the repository for an empty name.
+    /// Returns the human-readable path or URL of an object, or of the repository if `name` is empty.
     pub(crate) fn describe(&self, name: &str) -> String {
         match self {
             Self::Directory(directory) => directory.path(name).display().to_string(),
@@ -52,7 +54,7 @@ impl Store {
         }
     }
 
-    /// Runs work that blocks or computes for long: on another thread, except in a simulation.
+    /// Runs blocking or CPU-heavy work on a blocking thread, or inline in a simulation.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -63,7 +65,7 @@ impl Store {
         }
     }
 
-    /// The subdirectories at the top. Fails if the repository's directory or bucket does not exist.
+    /// Lists the top-level subdirectories. Fails if the repository's directory or bucket does not exist.
     pub(crate) async fn directories(&self) -> Result<Vec<String>> {
         match self {
             Self::Directory(directory) => directory.directories().await,
@@ -71,12 +73,14 @@ impl Store {
         }
     }
 
-    /// The objects in a directory whose names sort after `after`, ordered by name. A missing directory is empty.
+    /// Lists the objects in a directory whose names sort after `after`, ordered by name. A missing directory counts as
+    /// empty.
     pub(crate) async fn list(&self, subdirectory: &str, after: &str) -> Result<Vec<Listed>> {
         self.list_between(subdirectory, after, None).await
     }
 
-    /// The same, without the names from `before` on.
+    /// Lists the objects in a directory whose names sort strictly between `after` and `before`, ordered by name. `None`
+    /// means no upper bound.
     pub(crate) async fn list_between(
         &self,
         subdirectory: &str,
@@ -103,12 +107,13 @@ impl Store {
         Ok(listed)
     }
 
-    /// Returns true if each request costs money.
+    /// Returns true if the storage provider charges for each request, which is assumed for every bucket.
     pub(crate) const fn is_metered(&self) -> bool {
         matches!(self, Self::Bucket(_))
     }
 
-    /// When an object was last added to a directory or removed; `None` if the store cannot tell.
+    /// Returns the time at which an object was last added to or removed from a directory; `None` if the store cannot
+    /// tell.
     pub(crate) async fn modified(&self, subdirectory: &str) -> Option<SystemTime> {
         match self {
             Self::Directory(directory) => directory.modified(subdirectory).await,
@@ -124,8 +129,11 @@ impl Store {
         }
     }
 
-    /// Compares the lengths of objects, whose names are in ascending order, from the one at `place` on, and as far as
-    /// one request reaches. Returns false if one differs. Otherwise `place` is that of the next one, or 0 at the end.
+    /// Returns true if the objects exist with the expected lengths. `objects` yields (name, length) in ascending order
+    /// of name.
+    ///
+    /// Checks only as many objects as one request covers, starting at position `place`. Advances `place` to the next
+    /// unchecked object, wrapping to 0 at the end.
     pub(crate) async fn has_objects(
         &self,
         subdirectory: &str,
@@ -193,7 +201,7 @@ impl Store {
         }
     }
 
-    /// Starts to write an object, which replaces any of that name.
+    /// Starts to write an object, which will replace any existing object of that name.
     pub(crate) async fn upload(&self, name: &str) -> Result<Upload> {
         Ok(match self {
             Self::Directory(directory) => Upload::Directory(directory.upload(name).await?),
@@ -201,14 +209,14 @@ impl Store {
         })
     }
 
-    /// Writes a whole object, which replaces any of that name.
+    /// Writes a whole object, replacing any existing object of that name.
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let mut upload = self.upload(name).await?;
         let written = upload.write(bytes).await;
         upload.end(written).await
     }
 
-    /// Writes a small object unless the name is taken. Returns true if it did.
+    /// Writes a small object unless the name is taken. Returns true if the object was written.
     pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
         match self {
             Self::Directory(directory) => directory.create(name, bytes).await,
@@ -216,7 +224,7 @@ impl Store {
         }
     }
 
-    /// Deletes objects of a directory, durably. Those that do not exist are skipped.
+    /// Durably deletes the named objects of a directory. Objects that do not exist are skipped.
     pub(crate) async fn delete(&self, subdirectory: &str, names: Vec<String>) -> Result<()> {
         match self {
             _ if names.is_empty() => Ok(()),
@@ -225,7 +233,7 @@ impl Store {
         }
     }
 
-    /// Deletes what writers that crashed before this time have left in a directory.
+    /// Deletes the temporary files that crashed writers left in a directory before the time `before_ms`.
     pub(crate) async fn sweep(&self, subdirectory: &str, before_ms: u64) -> Result<()> {
         match self {
             Self::Directory(directory) => directory.sweep(subdirectory, before_ms).await,
@@ -242,12 +250,12 @@ impl std::fmt::Debug for Store {
 }
 
 impl Download {
-    /// The next chunk; empty at the end.
+    /// Reads the next chunk, which is empty at the end of the object.
     pub(crate) async fn next(&mut self) -> Result<Bytes> {
         self.read(CHUNK_BYTES).await
     }
 
-    /// Reads at least this many bytes, or all that remain.
+    /// Reads at least `bytes` bytes, or all that remain.
     pub(crate) async fn read(&mut self, bytes: usize) -> Result<Bytes> {
         let mut gathered = BytesMut::new();
         while gathered.len() < bytes
@@ -271,7 +279,7 @@ impl Upload {
         }
     }
 
-    /// Gives the object its name if `written` is a success, and discards it otherwise.
+    /// Commits the object under its final name if `written` is `Ok`, and discards the upload otherwise.
     pub(crate) async fn end<T>(self, written: Result<T>) -> Result<T> {
         match self {
             Self::Directory(upload) => {
@@ -295,12 +303,12 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     joined(tokio::task::spawn_blocking(work)).await
 }
 
-/// Awaits a task that nobody aborts, and passes on its panic.
+/// Awaits a task that is never aborted, and propagates the task's panic.
 pub(crate) async fn joined<T>(task: impl Future<Output = Result<T, tokio::task::JoinError>>) -> T {
     match task.await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(value) => value,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and will drop the caller too.
+        // The task was canceled because the runtime is shutting down, which will drop the caller too.
         Err(Err(_)) => std::future::pending().await,
     }
 }

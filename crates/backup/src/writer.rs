@@ -1,4 +1,4 @@
-//! Writing backups, segments and gaps.
+//! Uploads backups, log segments and gap records.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -23,51 +23,52 @@ use crate::segment::{Entry, Segment};
 use crate::store::Upload;
 use crate::{document, segment};
 
-/// The CRC-32C of every file that ends with the CRC-32C of its other bytes, as a snapshot's own manifest does. It says
-/// nothing about the contents, so such a file is never reused.
+/// The CRC-32C of any file that ends with the CRC-32C of its preceding bytes, as a snapshot's own manifest does. This
+/// value says nothing about the contents, so such a file is never reused.
 const CRC32C_RESIDUE: u32 = 0x4867_4bc7;
 
-/// Time that a throttled upload may catch up on after a delay.
+/// The burst allowance of a rate-limited upload: after a stall, the upload may make up for at most this much time.
 const BURST: Duration = Duration::from_millis(250);
 
-/// The files of a snapshot, on this machine or on a node.
+/// Provides the files of a snapshot to back up, from this machine or from a remote node.
 pub trait SnapshotSource: Send {
-    /// All files.
+    /// Lists all files of the snapshot.
     fn files(&self) -> Vec<SnapshotFile>;
 
-    /// The contents of one file. Files are read one at a time and in order; those that can be reused are skipped.
+    /// Streams the contents of one file. Files are read one at a time and in order. Files that can be reused from an
+    /// earlier backup are not read.
     fn read<'a>(&'a mut self, file: &'a SnapshotFile) -> BoxStream<'a, Result<Bytes, SourceError>>;
 }
 
-/// How a backup is uploaded.
+/// Options for uploading a backup.
 #[derive(Debug, Clone, Default)]
 pub struct BackupOptions {
-    /// Most bytes per second that are read from the source.
+    /// Maximum rate at which the source is read, in bytes per second; `None` for no limit.
     pub rate: Option<NonZeroU64>,
-    /// Uploads every file, even if an earlier backup has it.
+    /// Whether to upload every file, even one that an earlier backup already has.
     pub full: bool,
-    /// Counts the bytes of the files that are uploaded.
+    /// Receives the number of bytes uploaded. Reused files are not counted.
     pub progress: Progress,
-    /// The cluster's archive, for the manifest.
+    /// The state of the cluster's log archive, to be recorded in the manifest.
     pub archive: Option<ArchiveInfo>,
 }
 
-/// A backup that was just written.
+/// The result of a successful backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
-    /// Its manifest.
+    /// The new backup's manifest.
     pub manifest: Manifest,
-    /// Files that were uploaded.
+    /// The number of files that were uploaded.
     pub uploaded_files: u64,
-    /// Their total length.
+    /// The total size of the uploaded files.
     pub uploaded_bytes: u64,
-    /// Files that it shares with earlier backups.
+    /// The number of files that were reused from earlier backups.
     pub reused_files: u64,
-    /// Their total length.
+    /// The total size of the reused files.
     pub reused_bytes: u64,
 }
 
-/// Writes to the directory of one cluster.
+/// Writes backups and log segments to the directory of one cluster.
 #[derive(Debug, Clone)]
 pub struct Writer {
     directory: ClusterDirectory,
@@ -87,13 +88,13 @@ impl Writer {
         &self.directory
     }
 
-    /// The keys for which it encrypts.
+    /// The public keys for which this writer encrypts.
     pub fn recipients(&self) -> &Recipients {
         &self.recipients
     }
 
-    /// Archives consecutive entries as one segment. It may repeat entries of other segments. `last_term` is the term of
-    /// the last one.
+    /// Archives consecutive entries as one segment, which may overlap existing segments. `last_term` is the Raft term
+    /// of the last entry.
     pub async fn append(&self, entries: Vec<Entry>, last_term: u64) -> Result<Segment> {
         let store = &self.directory.store;
         let id = self.directory.id();
@@ -105,7 +106,7 @@ impl Writer {
         Ok(segment)
     }
 
-    /// Records that entries will never be archived.
+    /// Records that a range of log entries will never be archived.
     pub async fn record_gap(&self, gap: Gap) -> Result<()> {
         if gap.first > gap.last {
             let text = format!("a gap cannot be from {} to {}", gap.first, gap.last);
@@ -118,9 +119,11 @@ impl Writer {
             .await
     }
 
-    /// Uploads the files that no earlier backup has, and then the manifest. `now_ms` gives the backup its id.
+    /// Takes a backup: uploads the files that no earlier backup has, and then the manifest. The backup's id is derived
+    /// from `now_ms`.
     ///
-    /// A failed backup deletes its files if it can. Otherwise, or if the future is dropped, a later prune does.
+    /// A failed backup tries to delete the files that it uploaded. If that fails, or if the future is dropped, a later
+    /// prune deletes them.
     pub async fn backup(
         &self,
         source: &mut dyn SnapshotSource,
@@ -160,7 +163,8 @@ impl Writer {
         })
     }
 
-    /// Takes an id, and tells prunes which files to keep. That must precede the choice of files to reuse.
+    /// Reserves a backup id by writing the pending record, which tells prunes which files to keep. This must happen
+    /// before the files to reuse are chosen.
     async fn begin(&self, files: &[SnapshotFile], index: u64, now_ms: u64) -> Result<String> {
         let pending = document::encode(&Pending {
             created_ms: now_ms,
@@ -231,8 +235,8 @@ impl Writer {
         self.check_pending(&manifest.id).await
     }
 
-    /// The files of finished backups whose objects exist with the right length, by content name. Other objects are not
-    /// reused, because a prune may be deleting them.
+    /// Returns the files of finished backups whose objects exist with the right length, keyed by content name. An
+    /// object that no manifest names is not reused, because a prune may be deleting it.
     async fn reusable(&self, backups: &[Manifest]) -> Result<BTreeMap<String, StoredFile>> {
         let listed = self.directory.list(FILES).await?;
         let lengths: BTreeMap<_, _> = listed
@@ -240,7 +244,8 @@ impl Writer {
             .map(|object| (object.name, object.bytes))
             .collect();
         let mut reusable = BTreeMap::new();
-        // The newest upload wins, so that a full backup replaces a damaged object for later ones.
+        // Prefer the newest upload of a file, so that after a full backup, later backups no longer reuse a damaged
+        // object.
         let numbers: BTreeMap<_, _> = backups
             .iter()
             .map(|backup| (&backup.id, backup.number))
@@ -264,7 +269,8 @@ impl Writer {
         Ok(reusable)
     }
 
-    /// Removes the reusable files whose objects cannot be read, as in an archive storage class.
+    /// Removes from `reusable` the files whose objects cannot be read, for example because they are in an archive
+    /// storage class.
     async fn keep_readable(
         &self,
         manifest: &Manifest,
@@ -287,7 +293,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Copies a file and checks it against its description. Returns the length of its object.
+    /// Streams one snapshot file into `upload`, and verifies the declared length and checksum. Returns the length of
+    /// the stored object.
     async fn copy(
         &self,
         source: &mut dyn SnapshotSource,
@@ -335,7 +342,7 @@ impl Writer {
         Ok(stored_bytes)
     }
 
-    /// Writes the manifest.
+    /// Finishes a backup: writes the manifest, and then deletes the pending record.
     async fn commit(&self, manifest: &Manifest) -> Result<()> {
         let directory = &self.directory;
         let name = json_name(&manifest.id);
@@ -345,7 +352,8 @@ impl Writer {
             .put(&object, document::encode(manifest))
             .await
         {
-            // After any other failure the manifest may exist, or appear later.
+            // Clean up only if the write was definitely refused. After any other failure the manifest may exist, or
+            // appear later.
             if matches!(error, Error::Full { .. } | Error::Denied { .. })
                 && matches!(directory.store.exists(&object).await, Ok(false))
             {
@@ -353,13 +361,14 @@ impl Writer {
             }
             return Err(error);
         }
-        // A prune that has given up on this backup may have read the manifests before this one appeared.
+        // If the pending record is gone, a prune has treated this backup as abandoned and may be deleting its files.
+        // Withdraw the manifest.
         let pending = directory.object(PENDING, &name);
         if !directory.store.exists(&pending).await? {
             directory.delete(BACKUPS, vec![name]).await?;
             return Err(self.abandoned());
         }
-        // Credentials that may not delete are enough for a backup.
+        // Not an error: a backup must also work with credentials that are not allowed to delete.
         if let Err(error) = directory.delete(PENDING, vec![name]).await {
             tracing::debug!(%error, "a finished backup stays marked as pending until a prune");
         }
@@ -375,7 +384,7 @@ impl Writer {
         }
     }
 
-    /// Deletes what a backup without a manifest has written.
+    /// Deletes the files and the pending record of a failed backup, whose manifest was not written.
     async fn discard(&self, manifest: &Manifest) {
         let own = (manifest.files.iter()).filter(|file| file.uploaded_by == manifest.id);
         let names: Vec<String> = own.map(|file| manifest.object_name(file)).collect();
@@ -409,10 +418,10 @@ impl Writer {
     }
 }
 
-/// Reports the progress of an upload, and keeps it to its rate.
+/// Reports the progress of an upload, and enforces the rate limit.
 struct Pace<'a> {
     options: &'a BackupOptions,
-    /// When the bytes so far may have been read.
+    /// The earliest time at which the rate limit allows the bytes read so far.
     due: Instant,
 }
 

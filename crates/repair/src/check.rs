@@ -1,4 +1,4 @@
-//! Compares the result of a repair with its preview.
+//! Checks a finished repair by comparing the result with the preview.
 
 use crate::differences::Differences;
 use crate::families::{EXAMINED_MAX, Families, Snapshot};
@@ -7,16 +7,17 @@ use ordo_core::{Command, RepairCheck, RepairStep};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-/// Returns the command that records the verdict of a check that is due.
+/// Runs a repair check that is due, and returns the command that records the verdict.
 ///
 /// # Errors
-/// When the node cannot read.
+/// If the node cannot read its state or store.
 pub async fn check(
     reader: &impl Source,
     snapshot: &Snapshot,
     check: &RepairCheck,
 ) -> Result<Command, Failure> {
-    // A resend of the copies reads all that the comparison needs: their families, and the later messages of their keys.
+    // Pretend to resend the repair's copies. Planning a resend reads everything that the comparison needs: the copies'
+    // families, and the later messages with the same keys.
     let sequences = check.runs.iter().flat_map(|(first, last)| first.0..=last.0);
     let sequences: std::collections::BTreeSet<u64> = sequences.take(EXAMINED_MAX + 1).collect();
     let is_whole = check
@@ -29,7 +30,7 @@ pub async fn check(
         ..Default::default()
     };
     let families = match Families::read(reader, snapshot, &request).await {
-        // They are too many.
+        // There are too many messages to examine, so the verdict will be `Unknown`.
         Err(failure) if failure.field.is_some() => None,
         families => is_whole.then_some(families?),
     };

@@ -1,4 +1,4 @@
-//! Decides what a repair makes of one selected origin, and notes what it leaves out.
+//! Decides which copies or redrives a repair creates for one selected origin, and records why any are left out.
 
 use super::families::{Family, Member};
 use super::plan::{Planner, note};
@@ -11,7 +11,8 @@ use ordo_wire::v1::{RepairKind, RepairReason, RepairSelection};
 use std::collections::BTreeMap;
 
 impl Planner<'_> {
-    /// The redrives of a family's selected dead letters, each with the destinations that await it.
+    /// Plans the redrives of a family's selected dead letters. Returns each redrive with the destinations that await
+    /// the message.
     pub(super) fn redrives_of(
         &mut self,
         family: &Family,
@@ -63,7 +64,8 @@ impl Planner<'_> {
         redrives
     }
 
-    /// Returns a warning, or the reason to leave the dead letter out.
+    /// Decides whether a dead letter may be redriven. Returns `Ok` with an optional warning, or `Err` with the reason
+    /// to leave the dead letter out.
     fn judge_redrive(
         &self,
         family: &Family,
@@ -128,7 +130,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Merges copies for single destinations into one for each edit that is in force, and one for the original.
+    /// Merges per-destination copies by contents: one copy for each edit that is in effect, and one for the original.
     ///
     /// For example, message 5 was delivered to `lab` with edit 1, which can be reprocessed, and to `billing` and
     /// `archive` unedited. Reprocessing makes two copies: one from edit 1 for `lab`, and one from the original for the
@@ -189,7 +191,8 @@ impl Planner<'_> {
         chosen
     }
 
-    /// True if a difference comes from a key hold that this repair does not end, so that another copy cannot mend it.
+    /// Returns true if the request is meant to fix a check's differences, but the message is parked by a key hold that
+    /// this repair does not end. Another copy would only be parked again.
     fn would_be_parked_again(&self, standing: &Standing<'_>) -> bool {
         self.request.selection() == RepairSelection::Differing
             && standing.waiting.iter().any(|(copy, _)| {
@@ -197,7 +200,8 @@ impl Planner<'_> {
             })
     }
 
-    /// The new copies of a family, if it is selected. Notes what is left out.
+    /// Plans the new copies of a family; none if no member is selected. Records in the response what is left out, and
+    /// why.
     pub(super) fn copies_of(
         &mut self,
         family: &Family,
@@ -214,9 +218,9 @@ impl Planner<'_> {
                 earlier,
             );
         }
-        // Reprocessing may route the message to a destination that it did not go to before. If it was withdrawn or
-        // edited at any destination, that would bypass the decision, so it is allowed only if the operator names the
-        // message.
+        // Reprocessing may route the message to a new destination. If the message was withdrawn or edited at any
+        // destination, that would bypass the decision, so it is allowed only if the operator selects the message by
+        // sequence.
         let is_guarded = self.request.kind() == RepairKind::Reprocess
             && self.request.selection() != RepairSelection::Named;
         let decision = standings
@@ -254,7 +258,7 @@ impl Planner<'_> {
         }
         if is_guarded && decision.is_none() && !copies.is_empty() {
             // The selection matched the message at some destination. Also allow the destinations that the stages did
-            // not choose last time, because they may choose them now.
+            // not choose last time, because reprocessing may route the message there.
             let passed = standings.iter().filter(|standing| {
                 let was_named = self.request.selection() == RepairSelection::Differing
                     && standing.newest.is_selected;
@@ -289,7 +293,8 @@ impl Planner<'_> {
     }
 }
 
-/// Orders reasons by importance. That is the order of their numbers, except for the reasons of final rejections.
+/// Returns a sort key that orders reasons by importance, most important first. This is the order of the enum's numbers,
+/// except that final rejections rank directly after `Dismissed`.
 const fn rank(reason: RepairReason) -> (RepairReason, RepairReason) {
     match reason {
         RepairReason::FinallyRejected | RepairReason::RejectedInStage => {
@@ -299,7 +304,7 @@ const fn rank(reason: RepairReason) -> (RepairReason, RepairReason) {
     }
 }
 
-/// A copy for one destination.
+/// Builds a copy of `source` for the single destination of `standing`.
 pub(super) fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
     RepairCopy {
         source: source.message.clone(),
@@ -311,8 +316,9 @@ pub(super) fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
     }
 }
 
-/// Merges copies for single destinations into one, which replaces all that those destinations await of the origin. A
-/// shared waiting copy can only be withdrawn as a whole, so its other destinations get the replacement too.
+/// Merges per-destination copies into one copy, which replaces every version of the origin that those destinations
+/// still await. A waiting version that is shared by several destinations can only be withdrawn for all of them, so they
+/// all get the replacement.
 ///
 /// For example, 5 is still in a stage and can reach `lab` and `billing`. Reprocessing it for `lab` withdraws it for
 /// both, so the copy goes to both. The merge fails if that would undo a decision at `billing`.

@@ -1,8 +1,9 @@
-//! Compares what has become of a repair's copies with what its preview announced. It reads nothing itself.
+//! Compares the actual outcome of a repair's copies with the outcome that the preview promised. This module does no
+//! I/O.
 //!
-//! A preview announces that each copy reaches the destinations that it was made for, under the key that it had or
-//! started with, and before everything that the repair has put behind it. All of that follows from the copy's lineage
-//! and from the earlier versions, so no preview is stored.
+//! A preview promises that each copy reaches the destinations that it was made for, under the key that it had or
+//! started with, and before every message that the repair has put behind it. All of that can be derived from the copy's
+//! lineage and from the earlier versions, so the preview need not be stored.
 
 use super::families::{Families, Family, Snapshot, Target};
 use super::plan::LISTED_MAX;
@@ -19,14 +20,15 @@ pub(super) struct Differences<'a> {
     snapshot: &'a Snapshot,
     /// The differences found so far, keyed by origin, destination and kind.
     found: BTreeMap<(u64, String, i32), RepairDifference>,
-    /// For each origin compared so far, the sequence of its last copy that reaches a destination. Each sequence is
-    /// filed under the copy's key, and also under `None`, which stands for all keys.
+    /// An index of the origins compared so far, which are all later than the current one. Maps (destination, key) to
+    /// the sequence of each origin's last copy that reaches that destination. Every sequence is also filed under the
+    /// key `None`, which stands for all keys.
     later: BTreeMap<(DestinationNumber, Option<&'a MessageKey>), BTreeSet<Sequence>>,
 }
 
 impl<'a> Differences<'a> {
-    /// Computes the verdict of a check. In `families`, the sequences of `check.runs` must be marked as selected. `None`
-    /// means that there were too many to read, which gives an `Unknown` difference at every destination.
+    /// Computes the verdict of a check. In `families`, the sequences of `check.runs` must be marked as selected.
+    /// `families` is `None` if there were too many to read, which gives an `Unknown` difference at every destination.
     pub(super) async fn find(
         snapshot: &'a Snapshot,
         check: &RepairCheck,
@@ -54,8 +56,8 @@ impl<'a> Differences<'a> {
         differences.into_verdict()
     }
 
-    /// Finds the differences of one family. Call it in descending order of origin, so that `later` holds exactly the
-    /// later origins.
+    /// Finds the differences of one family. Must be called in descending order of origin, so that `later` holds exactly
+    /// the later origins.
     fn compare(&mut self, family: &'a Family) {
         let mut gained = Vec::new();
         let mut rerouted = BTreeSet::new();
@@ -107,8 +109,8 @@ impl<'a> Differences<'a> {
                 }
             }
         }
-        // A copy that only gains a destination is no difference, because the operator included that destination in the
-        // repair. The gain is reported only if the same copy has also lost a destination.
+        // A copy that only gains a destination is not a difference, because the operator included that destination in
+        // the repair. The gain is reported only if the same copy has also lost a destination.
         for (planned_as, difference) in gained {
             if rerouted.contains(&planned_as) {
                 self.add(difference);
@@ -119,9 +121,10 @@ impl<'a> Differences<'a> {
     /// Reports a copy that arrives after a later origin of the same key, unless the preview has accounted for that. A
     /// copy without a key is compared with all later origins.
     ///
-    /// For example, a copy of 5 is planned as 8, is parked, and goes out as 12. A message of its key that goes out as
-    /// 10 is a difference. One that went out as 7 is not, because the planner saw it and repeated or counted it. But if
-    /// the stages gave the copy a key that the planner did not know, a message 7 with that key is a difference too.
+    /// For example, a copy of 5 is appended as 8, is parked, and is finally delivered as 12. A message with the same
+    /// key that is delivered as 10 is a difference. One delivered as 7 is not, because the planner saw it and either
+    /// repeated it or counted it as out of order. But if the stages gave the copy a key that the planner did not know,
+    /// a message 7 with that key is a difference too.
     fn of_order(
         &self,
         family: &Family,
@@ -201,7 +204,7 @@ impl<'a> Differences<'a> {
     }
 }
 
-/// True if the destination has received a copy, or is about to.
+/// Returns true if the destination has received this version, or the version is released and waiting for delivery.
 fn arrives(copy: &Version<'_>) -> bool {
     matches!(
         copy.state,
@@ -214,14 +217,16 @@ fn arrives(copy: &Version<'_>) -> bool {
     )
 }
 
-/// True if the stages had kept the message from the destination before the repair.
+/// Returns true if the stages filtered the last version before the repair, or routed it away from the destination.
+/// `before` holds the versions that precede the repair.
 fn was_passed(before: &[Version<'_>]) -> bool {
     before
         .last()
         .is_some_and(|earlier| earlier.state == Some(State::Passed))
 }
 
-/// True if the version before the repair was a dead letter or parked. A copy that fails like it is an ordinary dead letter.
+/// Returns true if the last version before the repair was a dead letter or was parked. A copy that fails again is then
+/// an ordinary dead letter, not a difference.
 fn had_failed(before: &[Version<'_>], target: &Target) -> bool {
     before.last().is_some_and(|earlier| {
         let member = earlier.member;
@@ -232,7 +237,8 @@ fn had_failed(before: &[Version<'_>], target: &Target) -> bool {
             event.kind == EventKind::Parked
                 && (event.place.is_empty() || event.place == target.name)
         });
-        // A failed message that held its interface has lost that status by its withdrawal.
+        // A message that caused a failure hold loses its `Failed` status when the repair withdraws it, so check its
+        // events too.
         let failed_in_a_stage = member.status != Status::Ready
             && member.events.iter().any(|event| {
                 use EventKind::{Expired, Lost, Rejected, Retried, TimedOut};
@@ -245,8 +251,8 @@ fn had_failed(before: &[Version<'_>], target: &Target) -> bool {
     })
 }
 
-/// Compares the outcome, route and key of the newest version with those before the repair. Resends of contents that the
-/// destination has already received are ignored, so they cannot hide a difference.
+/// Compares the outcome, route and key of the newest version with those before the repair, and returns any difference.
+/// Resends of contents that the destination has already received are ignored, so they cannot hide a difference.
 fn of_contents<'a>(
     before: &[Version<'a>],
     checked: &[Version<'a>],
@@ -298,8 +304,8 @@ fn of_contents<'a>(
     Some((kind, copy))
 }
 
-/// Reports `Withdrawn` if the receiver has not filed the repair's last copy: either a resend or repeat was canceled or
-/// discarded, or the receiver rejected a copy after delivery and an operator dismissed the rejection.
+/// Reports `Withdrawn` if the receiver has not accepted the repair's last copy: either a resend or repeat was canceled
+/// or discarded, or the receiver rejected a copy after delivery and an operator dismissed the rejection.
 ///
 /// For example, a repair reprocesses 5 as 9 and repeats 6 as 10. If 10 is canceled, the last thing that the receiver
 /// gets for the key is the older message 5.

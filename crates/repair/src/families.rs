@@ -1,5 +1,5 @@
 //! Reads the planner's input: the selected messages, the later messages whose order a repair may disturb, and all
-//! copies of both.
+//! copies of both. A *family* is an origin together with all its copies.
 
 use super::request::restarts;
 use crate::Source;
@@ -16,13 +16,13 @@ use ordo_wire::v1::{self, RepairKind, RepairSelection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most sequences that the plan of a new repair may examine. A repair that has begun is exempt: it must be able to
-/// finish, although its own copies and new arrivals add to the count.
+/// Maximum number of sequences that planning a new repair may examine. A repair that has begun is exempt: it must be
+/// able to finish, although its own copies and newly ingested messages add to the count.
 pub(super) const EXAMINED_MAX: usize = 1_000_000;
-/// Sequences or origins in one question to the machine thread, and in one read of the store.
+/// Number of sequences or origins per query to the machine thread, and per read of the store.
 const AT_ONCE: usize = 500;
 
-/// An interface at the moment when planning began.
+/// The state of an interface that the repair planner needs, captured when planning begins.
 pub struct Snapshot {
     pub(super) name: Arc<str>,
     pub(super) id: InterfaceId,
@@ -38,33 +38,33 @@ pub struct Snapshot {
     pub(super) targets: Vec<Target>,
 }
 
-/// One destination in a snapshot.
+/// The state of one destination in a [`RepairSnapshot`].
 pub(super) struct Target {
     pub(super) number: DestinationNumber,
     pub(super) name: String,
     pub(super) state: Destination,
-    /// The last sequence that may have been sent there.
+    /// The last sequence that may have been sent to the destination's consumer.
     pub(super) sent_through: Sequence,
     pub(super) has_deliveries_in_flight: bool,
     /// Late rejections up to this time count as dismissed, unless the destination still lists them as open.
     pub(super) all_dismissed_at: Option<WallTime>,
 }
 
-/// An origin and the copies that were made from it.
+/// An origin and all the copies that were made from it.
 #[derive(Default)]
 pub(super) struct Family {
-    /// In order of their sequences; at least one.
+    /// The origin and its copies, in order of sequence. Never empty.
     pub(super) members: Vec<Member>,
     pub(super) has_bodies: bool,
     edits: u16,
     /// True if the interface currently has a key hold, for any key.
     may_hold_key: bool,
-    /// The size of each body before its stages, by edit number (0 is the original). A body has an entry only if it is
-    /// still stored and the request may start a copy from it.
+    /// The size of each body as it was before the stages ran, keyed by edit number (0 is the original). A body has an
+    /// entry only if it is still stored and the request may start a copy from it.
     pub(super) original_bytes: BTreeMap<u16, usize>,
 }
 
-/// One sequence of a family.
+/// One message of a family: the origin or one of its copies.
 pub(super) struct Member {
     pub(super) message: ResendMessage,
     pub(super) is_selected: bool,
@@ -72,30 +72,32 @@ pub(super) struct Member {
     pub(super) destinations: DestinationSet,
     pub(super) rejected: DestinationSet,
     pub(super) details: Box<Details>,
-    /// The places in which this message still waits, each with the destinations that await it there.
+    /// The places where this message is still waiting (unreleased, released, parked or failed), each with the
+    /// destinations that await it there.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
     pub(super) events: Vec<EventRow>,
 }
 
-/// Families by their origins.
+/// The planner's input: the families of the selected messages, and of the later messages that the repair may affect.
 #[derive(Default)]
 pub(super) struct Families {
     pub(super) by_origin: BTreeMap<Sequence, Family>,
-    /// Selected sequences that have no record.
+    /// The selected sequences that have no record, because it has expired or the sequence does not exist yet.
     pub(super) missing: Vec<Sequence>,
     examined: BTreeSet<Sequence>,
 }
 
-/// What the leader knows of the deliveries to one destination.
+/// The leader's in-memory knowledge of the deliveries to one destination.
 pub struct Sent {
-    /// The last sequence that may have been sent there.
+    /// The last sequence that may have been sent to the destination's consumer.
     pub through: Sequence,
-    /// True if a delivery is not answered yet.
+    /// True if a delivery has been sent and not yet answered.
     pub is_in_flight: bool,
 }
 
 impl Snapshot {
-    /// Copies what a plan needs of an interface.
+    /// Captures the state of `interface` that the planner needs. `sent_to` reports the deliveries sent to each
+    /// destination.
     pub fn of(interface: &Interface, sent_to: impl Fn(DestinationNumber) -> Sent) -> Self {
         let targets = interface.numbered_destinations().map(|(number, state)| {
             let sent = sent_to(number);
@@ -141,7 +143,7 @@ impl Family {
         self.members.iter().filter(|member| member.is_selected)
     }
 
-    /// True if the stages once gave it a key, and gave its newest version none.
+    /// Returns true if an earlier version left the stages with a key, but the newest processed version has none.
     fn has_lost_key(&self) -> bool {
         let mut processed = self
             .members
@@ -153,7 +155,7 @@ impl Family {
             && processed.any(|member| member.message.key.is_some())
     }
 
-    /// False if the record of the message itself has expired.
+    /// Returns true if the origin's own record is among the members, and false if that record has expired.
     pub(super) fn has_origin(&self) -> bool {
         let first = &self.members[0].message;
         first.sequence == first.body.origin()
@@ -165,7 +167,7 @@ impl Family {
         usize::from(self.edits) + DESTINATIONS_MAX <= usize::from(EDITS_MAX)
     }
 
-    /// Returns the keys whose later messages have to stay behind the family's new copy. Normally these are the key that
+    /// Returns the keys whose later messages have to stay behind the family's new copy. Normally this is the key that
     /// the request sets, or else the keys of all members.
     pub(super) fn keys_under(&self, request: &v1::RepairMessagesRequest) -> BTreeSet<MessageKey> {
         let mut keys: BTreeSet<_> = MessageKey::new(&request.key).into_iter().collect();
@@ -175,7 +177,8 @@ impl Family {
         let frees_old_key =
             self.may_hold_key && self.members.iter().any(|member| !member.waiting.is_empty());
 
-        // A version that is sent as it is keeps its key, even if a newer copy for another destination has none.
+        // A version that is resent or redriven unchanged keeps its key, even if a newer copy for another destination
+        // has no key.
         let keeps_key = match request.kind() {
             RepairKind::Redrive => true,
             RepairKind::Resend => {
@@ -200,7 +203,8 @@ impl Family {
         keys
     }
 
-    /// The bodies from which the request may start a copy.
+    /// Returns the ids of the stored bodies (the original, or an operator's edit) from which the request may start a
+    /// copy.
     fn starting_bodies(&self, request: &v1::RepairMessagesRequest) -> BTreeSet<BodyId> {
         let original = BodyId::of(self.members[0].message.body.origin());
         let mut bodies = BTreeSet::new();
@@ -283,8 +287,8 @@ impl Families {
         Ok(families)
     }
 
-    /// Returns the sequences that may have to be moved or repeated behind the selected families. Call it while
-    /// `by_origin` contains only those families.
+    /// Returns the sequences that may have to be moved or repeated behind the selected families. Must be called while
+    /// `by_origin` contains only the selected families.
     ///
     /// The search index supplies the later messages of known keys. Where a key is absent or may change, all sequences
     /// after `all_after` are candidates too.
@@ -348,7 +352,8 @@ impl Families {
             .await
     }
 
-    /// Adds sequences, their origins, and the copies that their histories name.
+    /// Loads the sequences in `open`, and then transitively their origins and the copies named in their histories.
+    /// `are_selected` applies only to the sequences passed in.
     async fn add(
         &mut self,
         reader: &impl Source,
@@ -429,7 +434,7 @@ const fn examined_max(snapshot: &Snapshot) -> usize {
     }
 }
 
-/// Reads the member for each sequence, or `None` if it has no record.
+/// Reads the family member for each sequence, with `None` for a sequence that has no record.
 ///
 /// The state is read before the histories, because apply validates a plan only against the state. In the opposite
 /// order, an edit between the two reads would be missing from the history, and apply would still accept the plan.

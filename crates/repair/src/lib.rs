@@ -1,11 +1,12 @@
-//! Plans a resend, reprocessing, edit or redrive from the messages' histories, proposes it, and later compares its
-//! result with its preview.
+//! Plans a resend, reprocessing, edit or redrive from the messages' histories, proposes the changes, and later compares
+//! the result with the preview.
 //!
-//! Apply reads no records or bodies, so the leader plans. No plan is kept: the state has the request and how far the
-//! repair has come, and each call plans the rest again. That is also how a new leader continues.
+//! Apply cannot read records or bodies, so the leader does the planning. No plan is kept: the replicated state holds
+//! the request and the repair's progress, and each call plans the remainder afresh. A new leader continues a repair in
+//! the same way.
 //!
-//! `families` reads the input, `plan` decides, `run` proposes, and `differences` compares. They reach the node only
-//! through [`Source`] and [`Proposer`].
+//! `families` reads the input, `plan` decides, `run` proposes, and `differences` compares. These modules reach the node
+//! only through [`RepairReader`] and [`RepairProposer`].
 
 mod check;
 mod copies;

@@ -1,4 +1,4 @@
-//! Decides whether a repair gives a receiver that is behind all that it lacks.
+//! Checks that a repair for a receiver that has lost messages resends everything that the receiver lacks.
 
 use super::families::Snapshot;
 use super::plan::InterfaceRepairPlan;
@@ -6,7 +6,9 @@ use ordo_core::DestinationNumber;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{Reason, RepairMessagesRequest, RepairSelection};
 
-/// The destination whose hold the plan ends, or `None` for any other kind of repair.
+/// Returns the destination whose position hold the plan ends by resending the lost messages; `None` if the request does
+/// not select missing messages. Fails if the selection is out of date, or, except in a dry run, if a lost message is no
+/// longer kept.
 pub(super) fn mended(
     snapshot: &Snapshot,
     request: &RepairMessagesRequest,

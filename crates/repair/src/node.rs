@@ -1,21 +1,22 @@
-//! What a repair needs of the node that leads.
+//! The traits through which a repair reads from the leader node and proposes commands.
 
 use crate::Snapshot;
 use ordo_core::{Command, FeatureLevel, Interface, InterfaceId, Reply};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
 
-/// Reads the leader's state and its store.
+/// Read access to the leader's in-memory state and to the state store.
 pub trait Source: Sync {
-    /// Takes a snapshot of an interface, together with the cluster's feature level. Unless `stale_ok` is set, it reflects
-    /// every acknowledged change.
+    /// Returns a snapshot of an interface, and the cluster's feature level. Unless `stale_ok` is set, the snapshot
+    /// reflects every acknowledged change.
     fn snapshot(
         &self,
         name: &str,
         stale_ok: bool,
     ) -> impl Future<Output = Result<(Snapshot, FeatureLevel), Failure>> + Send;
 
-    /// Asks about the interface of an earlier snapshot. `name` is for the failure if it has been deleted since.
+    /// Runs `question` on the current state of the interface `id`, of which a snapshot was taken earlier. `name` is
+    /// only for the error if the interface has since been deleted.
     fn read_again<T: Send + 'static>(
         &self,
         name: &str,
@@ -23,15 +24,15 @@ pub trait Source: Sync {
         question: impl FnOnce(&Interface) -> T + Send + 'static,
     ) -> impl Future<Output = Result<T, Failure>> + Send;
 
-    /// Reads rows on a thread that may wait for the disk.
+    /// Runs `read` on the state store, on a thread that may block on the disk.
     fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(&StateStore) -> Result<T, StoreError> + Send + 'static,
     ) -> impl Future<Output = Result<T, Failure>> + Send;
 }
 
-/// Changes the state in the name of the operator who asks for the repair.
+/// Proposes commands on behalf of the operator who requested the repair.
 pub trait Proposer: Sync {
-    /// Proposes one command and waits for its reply. A refusal is a failure.
+    /// Proposes one command and waits for the reply. A refusal by apply is returned as an error.
     fn change(&self, command: Command) -> impl Future<Output = Result<Reply, Failure>> + Send;
 }

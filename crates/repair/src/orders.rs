@@ -9,12 +9,13 @@ use ordo_core::{BodyId, RepairChange};
 use ordo_wire::order::items_in;
 use ordo_wire::status::Failure;
 
-/// Checks a payload that is to replace `current`. `field` names the new payload in the request.
+/// Checks that `edited`, the payload that is to replace `current`, does not break a multipart order. `field` is the
+/// request field to name in the error.
 ///
 /// # Errors
-/// If `current` is an order with items, and the new payload is no order.
+/// If `current` is an order with items, and `edited` is not.
 pub fn check_edit(field: &str, current: &[u8], edited: &[u8]) -> Result<(), Failure> {
-    // An empty payload would pass for an order without items.
+    // Require at least one item, since an empty payload would parse as an order without items.
     let is_order = |payload| items_in(payload).is_some_and(|items| !items.is_empty());
     if !is_order(current) || is_order(edited) {
         return Ok(());
@@ -26,8 +27,8 @@ pub fn check_edit(field: &str, current: &[u8], edited: &[u8]) -> Result<(), Fail
     Err(Failure::field(field, text))
 }
 
-/// Checks the payload of a repair against each version that the plan replaces with it. If the copies pass their stages
-/// again, that is the original.
+/// Runs [`check_edit`] on the repair's new payload against each version that the plan replaces. If the copies go
+/// through the stages again (`restarts`), the version replaced is the original.
 pub(super) async fn check_plan(
     reader: &impl Source,
     snapshot: &Snapshot,

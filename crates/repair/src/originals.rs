@@ -1,14 +1,14 @@
-//! The originals from which copies begin their stages again.
+//! Helpers and batch limits for the original contents from which copies restart their stages.
 
 use ordo_core::Edit;
 use ordo_storage::Body;
 
-/// Messages at which one command or one read ends.
+/// Maximum number of messages in one repair command, or in one read of originals.
 pub const MESSAGES_AT_ONCE: usize = 500;
-/// Bytes of originals at which one command or one read ends.
+/// Maximum total size of the originals in one repair command or one read. A single larger message is still allowed.
 pub const BYTES_AT_ONCE: usize = 1 << 20;
 
-/// The edit with which a copy begins its stages again.
+/// Wraps a message's original contents in the `Edit` with which a copy restarts its stages.
 #[must_use]
 pub fn edit_of_original(original: Body) -> Edit {
     Edit {
@@ -18,7 +18,7 @@ pub fn edit_of_original(original: Body) -> Edit {
     }
 }
 
-/// The size of a payload and its headers.
+/// Returns the combined size of a body's payload and headers.
 #[must_use]
 pub fn bytes_of(body: &Body) -> usize {
     let headers = body

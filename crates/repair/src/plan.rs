@@ -1,5 +1,5 @@
-//! The repair planner. It goes through the origins in ascending order, and decides for each destination what is
-//! appended, withdrawn, moved or repeated. It does no I/O: the `families` module reads its input.
+//! The repair planner, which goes through the origins in ascending order and decides for each destination what is
+//! appended, withdrawn, moved or repeated. The planner does no I/O: the `families` module reads the input.
 //!
 //! A repair appends its copies at the tail, behind newer messages of the same key. To restore their order, the planner
 //! *moves* the undelivered ones behind the copy. With `repeat_later` it also *repeats* the delivered ones.
@@ -20,23 +20,23 @@ use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
-/// The most entries that one list in a response can have.
+/// Maximum number of entries in any one list of a repair's response.
 pub(super) const LISTED_MAX: usize = 1_000;
 
-/// What is left to do of a repair.
+/// The remaining work of a repair on one interface.
 #[derive(Default)]
 pub(super) struct InterfaceRepairPlan {
     /// The changes, in order of origin. Edited or original contents are added later, when the commands are built.
     pub(super) origins: Vec<OriginPlan>,
-    /// The summary for the operator. Its `destinations` are indexed by destination number.
+    /// The summary for the operator. `response.destinations` is in the order of the snapshot's `targets`.
     pub(super) response: v1::RepairMessagesResponse,
-    /// The destinations that lose a released message.
+    /// The destinations from which the repair withdraws a message that is already released.
     pub(super) withdraws_from: DestinationSet,
-    /// True if new messages have to stay behind the repaired ones.
+    /// True if messages ingested during the repair must also move behind the repaired ones.
     pub(super) moves_arrivals: bool,
 }
 
-/// The changes of one origin.
+/// The planned changes for one origin and its copies.
 pub(super) struct OriginPlan {
     pub(super) origin: Sequence,
     pub(super) changes: Vec<RepairChange>,
@@ -44,13 +44,14 @@ pub(super) struct OriginPlan {
     pub(super) original_bytes: usize,
 }
 
-/// An origin while it is being planned.
+/// The working state of the planner for the origin that is currently being planned.
 struct Draft {
     plan: OriginPlan,
-    /// The destinations that get it at the tail, and those that get it under its own sequence.
+    /// The destinations that get the message as a new copy at the tail. `in_place` has those that get it under its
+    /// existing sequence.
     to_tail: DestinationSet,
     in_place: DestinationSet,
-    /// Its waiting copies that are redriven or replaced, and those that move.
+    /// The origin's waiting copies that are redriven or replaced. `moved` has those that move to the tail.
     replaced: BTreeSet<DeadLetterKey>,
     moved: BTreeSet<DeadLetterKey>,
 }
@@ -68,7 +69,7 @@ impl Draft {
 struct Affected {
     keys: BTreeSet<MessageKey>,
     /// True if all later messages are affected, whatever their keys. A repaired message without a key can cause this,
-    /// because it may be related to any of them.
+    /// because it may be related to any later message.
     has_keyless: bool,
     /// True if an appended message has yet to pass stages that may give it the key of any later message.
     has_open_key: bool,
@@ -186,8 +187,8 @@ fn selected_dead_letters(
         .collect()
 }
 
-/// Adds one planned action to the digest by which an operator confirms a preview. The format must not change, because a
-/// leader that runs another version of Ordo may have to compute the same digest.
+/// Adds one planned action to the digest with which an operator confirms a preview. The format must not change, because
+/// a leader that runs another version of Ordo may have to compute the same digest.
 fn announce(digest: &mut Sha256, what: &str, body: BodyId, destinations: DestinationSet) {
     digest.update(format!("\n{what} {} {} ", body.origin().0, body.edits()));
     for number in destinations.numbers() {
@@ -209,15 +210,16 @@ impl Planner<'_> {
         }
     }
 
-    /// True if a message has failed in a stage before any stage has set its key, and one may do so yet.
+    /// Returns true if the message has not finished its stages and no stage has set its key yet, although one still
+    /// may.
     pub(super) fn awaits_key(&self, member: &Member) -> bool {
         self.snapshot.stages_set_keys
             && member.status != Status::Ready
             && member.details.producer_key() == member.message.key.as_ref()
     }
 
-    /// Records that a copy of the family is appended for these destinations, so that later messages of its keys follow
-    /// it. Returns false if no later message has to.
+    /// Records that a copy of the family is appended for these destinations, so that later messages with the family's
+    /// keys move behind the copy. Returns false if no later message has to move.
     fn affect(&mut self, family: &Family, destinations: DestinationSet) -> bool {
         if destinations == DestinationSet::NONE {
             return false;
@@ -258,8 +260,9 @@ impl Planner<'_> {
             .is_some_and(|key| affected.keys.contains(key))
     }
 
-    /// True if a waiting copy belongs behind the messages that the plan has appended so far, because it shares a key
-    /// with one of them, may do so once the stages have run, or because all later messages are affected.
+    /// Returns true if a waiting copy must move behind the messages that the plan has appended so far. That is the case
+    /// if the copy shares a key with one of them, may share one once the stages have run, or if all later messages are
+    /// affected.
     ///
     /// For example, 5 is resent with key A, and 6 and 7 have key B. If stages set keys and 7 is unreleased, 7 must
     /// follow, because it may still get key A. If 6 is released, its key is final, and it stays.
@@ -283,8 +286,8 @@ impl Planner<'_> {
             }
     }
 
-    /// Plans one origin: first its redrives or copies, if it is selected, and then for each destination the moves and
-    /// repeats that keep it behind the earlier origins. Origins must be added in ascending order.
+    /// Plans one origin: first the redrives or copies, if the origin is selected, and then for each destination the
+    /// moves and repeats that keep the origin behind earlier ones. Origins must be added in ascending order.
     fn add(&mut self, origin: Sequence, family: &Family) {
         let snapshot = self.snapshot;
         let standings: Vec<_> = snapshot
@@ -321,7 +324,8 @@ impl Planner<'_> {
             let follows = has_moved || draft.is_sent(standing);
             self.repeat_delivered(&mut draft, standing, follows);
         }
-        // The records of some later messages have expired, so the planner cannot tell whether they had the same key.
+        // If the records of some later messages have expired, the planner cannot tell whether they had the same key.
+        // Report the order as unknown.
         let to_tail = draft.to_tail;
         if self.affect(family, to_tail) && origin < snapshot.forgotten_through && !self.is_behind()
         {
@@ -344,8 +348,9 @@ impl Planner<'_> {
                 &mut draft.to_tail
             };
             *set = set.union(awaiting);
-            // A message that is redriven in place and fails again keeps its sequence and body. The digest includes
-            // its number of events, so that the old preview cannot confirm a second redrive.
+            // A message that is redriven in place and fails again keeps its sequence and body. The digest therefore
+            // includes the number of events in the message's history, so that the old preview cannot confirm a second
+            // redrive.
             let events: usize = family.selected().map(|member| member.events.len()).sum();
             let what = format!("redrive {} after {events}", redrive.at.sequence.0);
             let body = BodyId::of(draft.plan.origin).edited(redrive.edits);
@@ -371,13 +376,13 @@ impl Planner<'_> {
         }
     }
 
-    /// True if the receiver has lost the selected messages and has accepted nothing since. No message then counts as
-    /// delivered or possibly delivered to it.
+    /// Returns true if the repair resends messages that the receiver has lost. The receiver has accepted nothing since
+    /// the loss, so no message counts as delivered or possibly delivered.
     fn is_behind(&self) -> bool {
         self.request.selection() == RepairSelection::Missing
     }
 
-    /// True if a new copy takes the place of all that the destination awaits of the origin.
+    /// Returns true if the new copy replaces every version of the origin that the destination still awaits.
     fn replaces(&self, draft: &Draft, standing: &Standing<'_>) -> bool {
         let kind = self.request.kind();
         draft.is_sent(standing) && !matches!(kind, RepairKind::Resend | RepairKind::Redrive)
@@ -410,8 +415,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Moves the waiting copies that belong behind earlier origins, and notes what a destination loses by that or by a
-    /// replacement. Returns true if it moves any.
+    /// Moves the origin's waiting copies that must follow the copies of earlier origins. Also records the released
+    /// messages that a move or a replacement withdraws from the destination. Returns true if any copy is moved.
     fn move_waiting(&mut self, draft: &mut Draft, standing: &Standing<'_>) -> bool {
         let replaces = self.replaces(draft, standing);
         let is_behind = self.is_behind();
@@ -450,8 +455,9 @@ impl Planner<'_> {
         has_moved
     }
 
-    /// Deals with a message that the copy of an earlier origin passes, by arriving after it. If the receiver has it
-    /// already, the order is restored only if another copy of it `follows`, or a repeat.
+    /// Handles a message that ends up out of order because the copy of an earlier origin will arrive after it. If the
+    /// receiver already has the message, order is restored only by sending it again: either another copy already
+    /// `follows`, or a repeat is appended for `repeat_later`. Otherwise the message is counted as out of order.
     fn repeat_delivered(&mut self, draft: &mut Draft, standing: &Standing<'_>, follows: bool) {
         let origin = draft.plan.origin;
         let number = standing.target.number;
@@ -459,7 +465,8 @@ impl Planner<'_> {
         let sequence = standing.newest.message.sequence;
         let has_key = self.shares_key(standing);
         if !standing.was_delivered() || self.is_behind() {
-            // The receiver may have refused a cancellation only because it lacked the order that is sent now.
+            // Report later messages of the key that were discarded or finally rejected. For example, the receiver may
+            // have refused a cancellation only because it lacked the lab order that is now being sent.
             let is_discarded =
                 self.request.kind() == RepairKind::Redrive && standing.is_discarded();
             if has_key && (is_discarded || standing.is_finally_rejected() && !follows) {
@@ -505,6 +512,7 @@ impl Planner<'_> {
     }
 }
 
+/// Adds `sequence` to the finding for `reason`, creating that finding if needed.
 pub(super) fn note(
     findings: &mut Vec<v1::RepairFinding>,
     reason: RepairReason,
@@ -524,6 +532,7 @@ pub(super) fn note(
     count(&mut finding.messages, &mut finding.sequences, sequence);
 }
 
+/// Increments `total`, and lists `sequence` in `first` if that list still has room.
 fn count(total: &mut u64, first: &mut Vec<u64>, sequence: Sequence) {
     *total += 1;
     if first.len() < LISTED_MAX {

@@ -1,4 +1,4 @@
-//! What the request of a repair means, and whether it is valid.
+//! Validates, interprets and serializes repair requests.
 
 use bytes::Bytes;
 use ordo_core::limits::{DESTINATIONS_MAX, REPAIR_ID_BYTES_MAX, REPAIR_SEQUENCES_MAX};
@@ -7,18 +7,19 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason, RepairKind, RepairSelection};
 use prost::Message;
 
-/// True if it brings an operator's contents.
+/// Returns true if the request carries new contents supplied by the operator.
 #[must_use]
 pub fn has_contents(request: &v1::RepairMessagesRequest) -> bool {
     request.kind() == RepairKind::Edit || request.has_contents
 }
 
-/// True if its copies begin their stages again.
+/// Returns true if the request's copies go through the stages again from the start.
 pub(super) fn restarts(request: &v1::RepairMessagesRequest) -> bool {
     request.kind() == RepairKind::Reprocess || request.from_original
 }
 
-/// The stored form of a request whose payload and headers are taken out.
+/// Encodes a request for storage in the replicated state, without the key. The caller must already have removed the
+/// payload and headers.
 pub(super) fn encode(request: &v1::RepairMessagesRequest) -> Bytes {
     let stored = v1::RepairMessagesRequest {
         key: Bytes::new(),
@@ -28,7 +29,8 @@ pub(super) fn encode(request: &v1::RepairMessagesRequest) -> Bytes {
     stored.encode_to_vec().into()
 }
 
-/// Reads a stored request that is to be continued.
+/// Decodes the stored request of the repair `id` in order to continue it. Fails if the request is invalid, or was not
+/// stored on all its interfaces.
 pub(super) fn decode(id: &str, bytes: &[u8]) -> Result<v1::RepairMessagesRequest, Failure> {
     let state = match v1::RepairMessagesRequest::decode(bytes) {
         Ok(request) if request.is_stored_in_part => {
@@ -44,7 +46,7 @@ pub(super) fn decode(id: &str, bytes: &[u8]) -> Result<v1::RepairMessagesRequest
 /// Checks the fields of a request.
 ///
 /// # Errors
-/// When one is invalid, or does not fit the others.
+/// If a field is invalid, or conflicts with another field.
 pub fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
     let invalid = |field, text: String| Err(Failure::field(field, format!("{field} {text}")));
     check_bytes("id", &request.id, REPAIR_ID_BYTES_MAX)?;

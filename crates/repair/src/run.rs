@@ -1,4 +1,4 @@
-//! One call of `RepairMessages`: plans what is left of a repair, and proposes it in parts.
+//! Handles one `RepairMessages` call: plans the remainder of a repair, and proposes the changes in batches.
 
 use crate::families::{self, Families, Snapshot};
 use crate::originals::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
@@ -14,33 +14,36 @@ use ordo_wire::v1::{self, Reason, RepairKind};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time after its plan at which a call stops proposing, and lets the client call again.
+/// How long a call keeps proposing after it has made a plan. The call then returns, and the client calls again to
+/// continue.
 const PROPOSES_FOR: Duration = Duration::from_secs(15);
-/// Plans that one call makes.
+/// Maximum number of times that one call plans, since a plan can become stale before it is applied.
 const PLANS_MAX: usize = 8;
-/// Time that deliveries in flight have to be answered before they are withdrawn, and the pause between two looks.
+/// How long to wait for in-flight deliveries to be answered before withdrawing them. `ANSWERS_POLL` is the polling
+/// interval during that wait.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 const ANSWERS_POLL: Duration = Duration::from_millis(20);
 
-/// One call.
+/// The state of one `RepairMessages` call.
 struct RepairCall<'a, S, P> {
     reader: &'a S,
     operator: &'a P,
-    /// Without payload and headers.
+    /// The request, without the payload and headers, which are moved to `edit`.
     request: v1::RepairMessagesRequest,
     edit: Option<Edit>,
     snapshot: Snapshot,
     progress: RepairProgress,
-    /// The destination whose receiver is behind, and gets all that it lacks by the current plan.
+    /// The destination whose receiver has lost messages and gets all of them back under the current plan, if any.
     mends: Option<DestinationNumber>,
-    /// True if the repair has other interfaces too, and the cluster stores such repairs in advance.
+    /// True if the repair spans several interfaces, and the feature level supports storing such repairs in advance.
     is_stored_part: bool,
 }
 
 /// Previews, starts or continues the repair that a request asks for. The request must have passed [`request::check`].
 ///
 /// # Errors
-/// When the repair is refused, or the node cannot read or propose. The state has how far it has come.
+/// If the repair is refused, or the node cannot read or propose. The progress made so far stays in the replicated
+/// state.
 pub async fn run(
     reader: &impl Source,
     operator: &impl Proposer,
@@ -84,7 +87,8 @@ pub async fn run(
             id: id.to_owned(),
             dry_run: request.dry_run,
             key: request.key,
-            // Giving up would release what it is to replace.
+            // Do not hold a continued repair to its preview: giving up now would release the messages that the repair
+            // is meant to replace.
             only_as_previewed: false,
             ..request::decode(id, stored)?
         };
@@ -92,7 +96,8 @@ pub async fn run(
             && edit.is_none()
             && unfinished.is_some_and(|own| own.progress.messages == 0)
         {
-            // Only the interrupted command has the contents.
+            // The new contents are not stored, and only the interrupted command had them. Select nothing, so that the
+            // repair ends without a change.
             request.sequences.clear();
         }
     } else if request.finish {
@@ -115,7 +120,7 @@ pub async fn run(
     })
 }
 
-/// The command for a step of a repair that changes no message.
+/// Builds the `ManageRepair` command for a step of a repair that changes no message.
 #[must_use]
 pub fn manage(interface: ordo_core::InterfaceId, step: RepairStep) -> Command {
     Command::ManageRepair(Box::new(ManageRepair { interface, step }))
@@ -170,7 +175,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
                     .await?;
             }
             self.mends = match missing::mended(&self.snapshot, &self.request, &plan) {
-                // The repair must be finished, but the destination stays held.
+                // A repair that has begun must still be finished, but the destination then stays held.
                 Err(failure) if has_begun => {
                     unmended = Some(failure.reason);
                     None
@@ -214,7 +219,8 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
         Ok(response)
     }
 
-    /// Lets the interface go on after its messages have changed since the preview, and says what the operator can do.
+    /// Backs out of a repair whose messages have changed since the preview, so that the interface can resume. Returns
+    /// the error text that tells the operator what to do.
     async fn give_up_stale(&mut self, has_begun: bool) -> Result<&'static str, Failure> {
         if !self.is_stored_part {
             if has_begun {
@@ -228,7 +234,8 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
                 "the messages have changed since the dry run, so nothing was appended; repeat the dry run",
             );
         }
-        // Other interfaces may be repaired already, so the status has to show this one even if the caller is gone.
+        // Other interfaces may already be repaired, so keep the repair stored here. The status then shows it even if
+        // the caller is gone.
         let command = if has_begun {
             manage(
                 self.snapshot.id,
@@ -258,12 +265,13 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
         Ok(())
     }
 
-    /// Refuses a repair that could not be finished, or would withdraw what a receiver is known to have.
+    /// Refuses to start a repair that could not be finished, or that would withdraw messages that a receiver is known
+    /// to have.
     fn check_start(&self, plan: &InterfaceRepairPlan) -> Result<(), Failure> {
         if self.request.kind() == RepairKind::HandBack || plan.origins.is_empty() {
             return Ok(());
         }
-        // Clients retry the refusal of apply, which is meant for producers.
+        // Refuse here, because apply's refusal is meant for producers, and clients would keep retrying it.
         if self.snapshot.is_switched_back {
             let text = format!(
                 "interface {:?} is switched back, and takes no copies",
@@ -296,7 +304,9 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
         }
     }
 
-    /// Does all in one command if nothing can interfere, or else stops the interface. Returns true if it is finished.
+    /// Starts a repair. If the plan fits one command and no delivery can interfere, proposes the whole repair at once.
+    /// Otherwise proposes `Begin`, which stops the interface's releases and deliveries. `is_busy` forces the second
+    /// way, after an earlier plan turned out stale. Returns true if the repair is finished.
     async fn start(&mut self, plan: InterfaceRepairPlan, is_busy: bool) -> Result<bool, Failure> {
         let losing = plan.withdraws_from;
         let is_sending = |snapshot: &Snapshot| {
@@ -331,7 +341,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
         }
     }
 
-    /// Proposes the next parts of a repair that has begun. Returns true if it is finished.
+    /// Proposes the next batches of a repair that has begun, until `deadline`. Returns true if the repair is finished.
     async fn proceed(
         &mut self,
         plan: InterfaceRepairPlan,
@@ -357,7 +367,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
         }
     }
 
-    /// Returns false if the plan is out of date.
+    /// Proposes one part of the repair. Returns false if the plan is stale and must be made again.
     async fn propose(&mut self, part: RepairPart, block: Vec<OriginPlan>) -> Result<bool, Failure> {
         let possibly_sent = block
             .iter()
@@ -392,13 +402,15 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
                 Ok(true)
             }
             Ok(other) => Err(unexpected(&other)),
-            // The refusal of another instance names a field.
+            // A `Stale` failure that names a field means that the request is for another instance of the interface.
+            // Replanning cannot fix that.
             Err(failure) if failure.reason == Reason::Stale && failure.field.is_none() => Ok(false),
             Err(failure) => Err(failure),
         }
     }
 
-    /// Gives the selected copies their new contents. Returns `None` if an original has expired since the plan.
+    /// Fills in the contents of the planned copies and redrives: the operator's edit, or the original for a restart.
+    /// Returns `None` if an original has expired since planning.
     async fn with_contents(
         &self,
         block: Vec<OriginPlan>,
@@ -476,7 +488,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
     }
 }
 
-/// Number of the first origins that fit one command; at least one, if there is any.
+/// Returns how many of the leading origins fit into one command; at least one, unless `origins` is empty.
 fn block_length(origins: &[OriginPlan]) -> usize {
     let mut changes = 0;
     let mut bytes = 0;

@@ -1,4 +1,5 @@
-//! What has become of one origin at one destination, and whether a repair may send it there.
+//! Reconstructs what has happened to one origin at one destination, and decides whether a repair may send the message
+//! there.
 
 use super::families::{Family, Member, Snapshot, Target};
 use ordo_core::{
@@ -7,7 +8,7 @@ use ordo_core::{
 };
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 
-/// Where one copy stands at a destination.
+/// The state of one version of a message at one destination.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Waiting(WaitingPlace),
@@ -20,45 +21,46 @@ pub(super) enum State {
     Discarded,
     /// Finally rejected, in a stage or by the destination's receiver.
     FinallyRejected,
-    /// Finally rejected in an alarm, and then dismissed by an operator.
+    /// Finally rejected, listed for an operator's attention, and then dismissed by the operator.
     FinalRejectionDismissed,
     /// The destination still lacks the message: a repair withdrew it before delivery, and the replacement was canceled.
     Owed,
-    /// Filtered, or routed elsewhere.
+    /// A stage filtered the message, or routed it to other destinations only.
     Passed,
 }
 
-/// One sequence of a family (the original or a copy), as seen from a destination that it was meant for.
+/// One version of a message (the origin or a copy), as seen from a destination that the version was meant for.
 #[derive(Clone, Copy)]
 pub(super) struct Version<'a> {
     pub(super) member: &'a Member,
-    /// `None` if a later copy has taken its place, for example after a move or a redrive.
+    /// The version's state at the destination; `None` if a later copy has taken its place, for example after a move or
+    /// a redrive.
     pub(super) state: Option<State>,
     /// True if the destination has received these contents before.
     pub(super) is_resend: bool,
     is_edited: bool,
 }
 
-/// What one destination has received of an origin and its copies, and what it still awaits.
+/// The versions of one origin that one destination has received, and those that it still awaits.
 pub(super) struct Standing<'a> {
     pub(super) target: &'a Target,
     family: &'a Family,
-    /// The copy that is in force, which `state` describes. It is the last one that was neither replaced nor taken back.
-    /// Its contents are the newest, unless an operator has resent an older version.
+    /// The version currently in effect, which `state` describes: the last one that was neither replaced nor rolled
+    /// back. This version has the newest contents, unless an operator has resent an older one.
     pub(super) newest: &'a Member,
     state: State,
-    /// The copies that were meant for the destination.
+    /// The versions that were meant for the destination, in order of sequence.
     pub(super) copies: Vec<Version<'a>>,
-    /// The copies that the destination has received. `rejected` lists those with an open late rejection.
+    /// The versions that the destination has received. `rejected` lists those with an open late rejection.
     delivered: Vec<&'a Member>,
     pub(super) rejected: Vec<Sequence>,
     /// The copies that the destination can still receive, each with all the destinations that await it.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
-    /// True if the newest version has an operator's contents.
+    /// True if the version in effect has contents edited by an operator.
     pub(super) is_edited: bool,
-    /// The operator's edit in the newest version, if it is kept and can pass the stages again.
+    /// The operator's edit in the version in effect, if the edit is still stored and can go through the stages again.
     pub(super) reprocessable_edit: Option<&'a OperatorEdit>,
-    /// True if the record of what happened last is gone.
+    /// True if the record of the latest version for this destination has expired, so that the outcome is unknown.
     has_expired: bool,
 }
 
@@ -69,7 +71,7 @@ pub(super) struct Approval<'a> {
 }
 
 impl<'a> Standing<'a> {
-    /// Computes the standing by replaying the family's members in order of sequence.
+    /// Builds the history of `family` at the destination `target`, by replaying the members in order of sequence.
     pub(super) fn of(snapshot: &Snapshot, family: &'a Family, target: &'a Target) -> Self {
         let first = &family.members[0];
         let is_reprocessed = |member: &Member| {
@@ -117,7 +119,7 @@ impl<'a> Standing<'a> {
                 .number_at(sequence, target.number)
                 .is_some_and(|number| meant_for.contains(number));
             // The redrive of a failed copy continues that copy's history at this destination, even if the stages have
-            // since routed it elsewhere.
+            // since routed the message elsewhere.
             let is_redrive = standing.copies.last().is_some_and(|last| {
                 matches!(last.member.status, Status::Failed(_))
                     && last.member.events.iter().any(|event| {
@@ -151,8 +153,8 @@ impl<'a> Standing<'a> {
                 .or_else(|| settled_state(member, target, &events));
             let is_of_repair =
                 member.details.resend_of.is_some() && member.details.planned_as().is_some();
-            // Canceling a resend or a repair's copy gives up only that copy, not the message. The same holds for
-            // discarding one, provided that the destination has received some version.
+            // Canceling a resend or a repair's copy gives up only that copy, not the message. So does discarding a
+            // resend, or discarding a repair's copy if the destination has received some version.
             let is_only_copy = match state {
                 Some(State::Cancelled) => is_resend || is_of_repair,
                 Some(State::Discarded) => is_resend || is_of_repair && standing.was_delivered(),
@@ -205,10 +207,10 @@ impl<'a> Standing<'a> {
         standing
     }
 
-    /// Goes back to how things stood before a copy that was canceled or discarded.
+    /// Rolls the history back to the state before a copy that was canceled or discarded.
     ///
-    /// For example, a repair reprocesses 5 as 9, and an operator cancels 9. If 5 was delivered, it stays in force as
-    /// `Delivered`. If the repair withdrew 5 before its delivery, the destination has neither, and 5 becomes `Owed`.
+    /// For example, a repair reprocesses 5 as 9, and an operator cancels 9. If 5 was delivered, it stays in effect as
+    /// `Delivered`. If the repair withdrew 5 before delivery, the destination has neither, and 5 becomes `Owed`.
     fn take_back(&mut self, copy: Version<'a>) {
         let planned_as = copy.member.details.planned_as();
         let replaced = self
@@ -226,8 +228,9 @@ impl<'a> Standing<'a> {
         self.is_edited = in_force.unwrap_or(&copy).is_edited;
     }
 
-    /// Returns the newest copy if it has passed its stages, otherwise the last delivered one, and failing that the
-    /// newest after all. A copy that has not passed its stages may lack the payload and key that they produce.
+    /// Returns the newest version if it has finished its stages, and otherwise the last delivered version, falling back
+    /// to the newest if none was delivered. A version still in the stages may lack the payload and key that they
+    /// produce.
     pub(super) fn processed(&self) -> &'a Member {
         match self.delivered.last() {
             Some(delivered) if self.newest.status != Status::Ready => delivered,
@@ -250,12 +253,12 @@ impl<'a> Standing<'a> {
         self.state = state;
     }
 
-    /// True if the destination has received some version.
+    /// Returns true if the destination has received any version of the message.
     pub(super) fn was_delivered(&self) -> bool {
         !self.delivered.is_empty()
     }
 
-    /// True if the receiver may have the message although it has not acknowledged this released copy. Either the copy
+    /// Returns true if the receiver may have the message although this released copy is unacknowledged. Either the copy
     /// may have been sent and was not refused, or an earlier copy may have arrived before a repair withdrew it. A copy
     /// that was created during the current operator hold cannot have been sent.
     pub(super) fn may_have_been_sent(&self, copy: &WaitingCopy) -> bool {
@@ -282,17 +285,18 @@ impl<'a> Standing<'a> {
                 .any(|event| event.may_have_arrived_before(&self.target.name))
     }
 
-    /// True if the stages sent nothing of it to the destination.
+    /// Returns true if the stages filtered the version in effect, or routed it away from this destination.
     pub(super) fn was_passed(&self) -> bool {
         self.state == State::Passed
     }
 
-    /// True if an operator has discarded it, and its sender has not corrected it since.
+    /// Returns true if an operator has discarded the message, and the sender has not corrected it since.
     pub(super) fn is_discarded(&self) -> bool {
         self.withdrawal() == Some(RepairReason::Discarded)
     }
 
-    /// True if the message stands finally rejected, dismissed or not, and its sender has not corrected it since.
+    /// Returns true if the message is finally rejected, whether dismissed or not, and the sender has not corrected it
+    /// since.
     pub(super) fn is_finally_rejected(&self) -> bool {
         matches!(
             self.state,
@@ -300,8 +304,9 @@ impl<'a> Standing<'a> {
         ) && !self.is_corrected()
     }
 
-    /// Returns why the message must not be sent unless an operator names it: it was corrected, canceled or discarded,
-    /// it was finally rejected, its rejection was dismissed, or the history that would show such a decision has expired.
+    /// Returns why the message must not be sent unless an operator selects it by sequence: a correction, a
+    /// cancellation, a discard, a final rejection, a dismissed rejection, or the expiry of the history that would show
+    /// such a decision.
     fn withdrawal(&self) -> Option<RepairReason> {
         match self.state {
             _ if self.is_corrected() => Some(RepairReason::Cancelled),
@@ -314,7 +319,8 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Returns the decision that reprocessing would undo: a `withdrawal`, or an edit that cannot pass the stages again.
+    /// Returns the earlier decision that reprocessing would undo: a `withdrawal_reason`, or an edit that cannot go
+    /// through the stages again.
     pub(super) fn decision(&self) -> Option<RepairReason> {
         self.withdrawal()
             .or((self.is_edited && self.reprocessable_edit.is_none())
@@ -329,7 +335,8 @@ impl<'a> Standing<'a> {
             .any(|event| event.kind == EventKind::Corrected)
     }
 
-    /// The newest version, if the destination has it and can be sent the same bytes again.
+    /// Returns the version in effect if the destination has received it and the same bytes can be sent again, or else
+    /// the reason why not.
     pub(super) fn repeatable(&self) -> Result<&'a Member, RepairReason> {
         match self.withdrawal() {
             Some(reason) => Err(reason),
@@ -419,7 +426,8 @@ impl<'a> Standing<'a> {
                 {
                     return Err(reason);
                 }
-                // New contents cannot have been made from an edit that came after the first stage.
+                // The request's new contents replace the input of the first stage, so they cannot include an earlier
+                // edit made at a later point. Warn that such an edit is undone.
                 None | Some(RepairReason::Edited) if request.has_contents => {
                     let start = self.reprocessable_edit.map(|edit| &edit.start);
                     let is_undone = self.is_edited && start != Some(&EditStart::FirstStage);
@@ -477,8 +485,8 @@ impl<'a> Standing<'a> {
         })
     }
 
-    /// Decides about a message that stands finally rejected, if the operator has named it or selected by its outcome.
-    /// Any other filter leaves it out, because its sender may have replaced it.
+    /// Decides about a finally rejected message, if the operator has selected it by sequence or as rejected. Otherwise
+    /// returns `None`, and the general rules leave the message out, because the sender may have replaced it.
     fn judge_final_rejection(
         &self,
         request: &v1::RepairMessagesRequest,
@@ -506,8 +514,8 @@ impl<'a> Standing<'a> {
         }))
     }
 
-    /// Decides for a receiver that is behind, that is, one that has lost messages which it had acknowledged. It gets
-    /// the last version that it has lost, unless another copy is on its way.
+    /// Decides for a receiver that has lost messages which it had acknowledged. The receiver gets the last version that
+    /// it lost, unless another copy is already on the way.
     fn judge_missing(&self) -> Result<Approval<'a>, RepairReason> {
         let lost = self.last_selected_delivery()?;
         // A lost copy is not needed if the receiver has regained its source. For example, the receiver loses 6 to 10,
@@ -536,7 +544,7 @@ impl<'a> Standing<'a> {
         })
     }
 
-    /// The destination's dead letters that have the same contents as a member, each with its number of edits.
+    /// Returns the destination's dead letters that have the same contents as `member`, each with its number of edits.
     pub(super) fn refused_copies_of(&self, member: &Member) -> Vec<(DeadLetterKey, u16)> {
         self.waiting
             .iter()
@@ -594,7 +602,7 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Returns the state of a copy that the destination does not await, or `None` if a later copy has taken its place.
+/// Returns the state of a version that the destination no longer awaits, or `None` if a later copy has taken its place.
 fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Option<State> {
     let has = |kind| events.iter().any(|event| event.kind == kind);
     let sequence = member.message.sequence;

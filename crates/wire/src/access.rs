@@ -1,4 +1,5 @@
-//! Checks the identities, roles and grants of requests, and converts them and tokens to and from the protocol.
+//! Validates the identities, roles and role grants in requests, and converts roles, grants and tokens to and from
+//! protobuf.
 
 use crate::status::Failure;
 use crate::v1;
@@ -10,10 +11,10 @@ use ordo_core::limits::{
 };
 use ordo_core::{WallTime, validate_name};
 
-/// Reads the field `role`.
+/// Parses a request's `role` field.
 ///
 /// # Errors
-/// If it is unspecified or unknown.
+/// If the role is unspecified or unknown.
 pub fn role_of(number: i32) -> Result<Role, Failure> {
     let mut roles = Role::ALL.into_iter();
     let role = roles.find(|role| i32::from(role_to_proto(*role)) == number);
@@ -27,7 +28,7 @@ pub fn role_of(number: i32) -> Result<Role, Failure> {
     })
 }
 
-/// Converts a role to the protocol.
+/// Converts a role to protobuf.
 #[must_use]
 pub const fn role_to_proto(role: Role) -> v1::Role {
     match role {
@@ -41,10 +42,11 @@ pub const fn role_to_proto(role: Role) -> v1::Role {
     }
 }
 
-/// Checks an identity: `token:NAME`, `cert:COMMON-NAME`, `oidc:ISSUER#SUBJECT` or `group:NAME`.
+/// Validates an identity: `token:NAME`, `cert:COMMON-NAME`, `oidc:ISSUER#SUBJECT` or `group:NAME`.
 ///
 /// # Errors
-/// If it has no such prefix or no name, is too long, or has a character that is not allowed; names the `field`.
+/// If the identity has no such prefix or no name, is too long, or has a character that is not allowed. The error names
+/// `field`.
 pub fn identity_of(field: &str, text: &str) -> Result<String, Failure> {
     if let Some(name) = text.strip_prefix(TOKEN_PREFIX) {
         return token_identity(field, name);
@@ -71,10 +73,10 @@ pub fn identity_of(field: &str, text: &str) -> Result<String, Failure> {
     Err(invalid(field, &problem, &allowed))
 }
 
-/// Checks the name of a token, and returns its identity.
+/// Validates a token's name, and returns the identity `token:NAME`.
 ///
 /// # Errors
-/// If it is empty, too long, or has a character that is not allowed; names the `field`.
+/// If the name is empty, too long, or has a character that is not allowed. The error names `field`.
 pub fn token_identity(field: &str, name: &str) -> Result<String, Failure> {
     check_no_secret(field, name)?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
@@ -89,11 +91,11 @@ pub fn token_identity(field: &str, name: &str) -> Result<String, Failure> {
     Err(invalid(field, &problem, &allowed))
 }
 
-/// Checks a grant, and returns it with its identity.
+/// Validates a role grant from a request, and returns the identity and the grant.
 ///
 /// # Errors
-/// If the identity or the role is invalid, a stage or a destination does not go with the role, or the prefix, stage or
-/// destination cannot be that of any interface.
+/// If the identity or the role is invalid, if a stage or a destination is given for the wrong role, or if the prefix,
+/// stage or destination is not a valid name.
 pub fn grant_of(grant: v1::RoleGrant) -> Result<(String, RoleGrant), Failure> {
     let identity = identity_of("identity", &grant.identity)?;
     let role = role_of(grant.role)?;
@@ -120,7 +122,7 @@ pub fn grant_of(grant: v1::RoleGrant) -> Result<(String, RoleGrant), Failure> {
     Ok((identity, RoleGrant { role, prefix, part }))
 }
 
-/// Converts a grant of an identity to the protocol.
+/// Converts an identity's role grant to protobuf.
 #[must_use]
 pub fn grant_to_proto(identity: &str, grant: &RoleGrant) -> v1::RoleGrant {
     let part_for = |role| {
@@ -139,7 +141,7 @@ pub fn grant_to_proto(identity: &str, grant: &RoleGrant) -> v1::RoleGrant {
     }
 }
 
-/// Converts the token of an identity to the protocol, with its state at `now`.
+/// Converts an identity's token to protobuf, with the token's state (valid, expired or revoked) at `now`.
 #[must_use]
 pub fn token_to_proto(identity: &str, token: &Token, now: WallTime) -> v1::Token {
     let state = match (token.revoked, token.has_expired(now)) {
@@ -156,7 +158,7 @@ pub fn token_to_proto(identity: &str, token: &Token, now: WallTime) -> v1::Token
     }
 }
 
-/// A secret that was given in place of a name would be repeated in errors and audit rows.
+/// Rejects a name that contains a token's secret, which would otherwise be echoed in errors and audit rows.
 fn check_no_secret(field: &str, text: &str) -> Result<(), Failure> {
     if crate::token::contains_secret(text) {
         Err(invalid(field, "contains a token's secret", "a name"))
@@ -165,7 +167,8 @@ fn check_no_secret(field: &str, text: &str) -> Result<(), Failure> {
     }
 }
 
-/// Returns true if `Debug` escapes nothing but quotes and backslashes: there are no control or invisible characters.
+/// Returns true if `text` has no control or invisible characters, that is, if `Debug` would escape only quotes and
+/// backslashes.
 fn is_printable(text: &str) -> bool {
     let is_kept = |character: &char| *character != '\\';
     let escaped = text.escape_debug().filter(is_kept);

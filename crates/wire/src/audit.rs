@@ -1,21 +1,23 @@
-//! Which interfaces an audit row concerns.
+//! Determines which interfaces an audit row concerns.
 //!
-//! A list or a search across interfaces leaves one row without an interface, whose detail begins with its scope.
+//! A list or a search across interfaces is audited as one row with an empty interface name. That row's detail begins
+//! with the scope, which is a prefix of interface names or "all interfaces".
 
 use crate::request::quoted;
 
-/// The action of a row about the contents of one message or order.
+/// The audit action for reading the contents of one message or multipart order.
 pub const READ: &str = "read";
-/// The action of a row about a list with contents.
+/// The audit action for a listing that includes message contents.
 pub const LIST: &str = "list";
-/// The action of a row about such a list that was fetched for a file.
+/// The audit action for a listing with message contents that was fetched to be exported to a file.
 pub const EXPORT: &str = "export";
-/// The action of a search's row. Its detail may quote keys and header values.
+/// The audit action for a search. The row's detail may quote keys and header values.
 pub const SEARCH: &str = "search";
-/// The actions of the rows about the streams of workers and consumers, which name no interface.
+/// The audit actions for the streams of workers and consumers. These rows name no interface.
 pub const SESSIONS: [&str; 2] = ["work-session", "consume-session"];
 
-/// The detail of a row about the interfaces with a prefix.
+/// Builds the detail of an audit row about all interfaces whose names start with `prefix`, by prepending that scope to
+/// `detail`.
 #[must_use]
 pub fn with_scope(prefix: &str, detail: &str) -> String {
     match prefix {
@@ -24,17 +26,18 @@ pub fn with_scope(prefix: &str, detail: &str) -> String {
     }
 }
 
-/// For a list, an export or a search across interfaces, a prefix that all of them have.
+/// Returns the interface name prefix that an audit row covers, if the row is for a list, an export or a search across
+/// interfaces. The empty prefix means all interfaces.
 #[must_use]
 pub fn scope_of<'a>(interface: &str, action: &str, detail: &'a str) -> Option<&'a str> {
     let is_across = interface.is_empty() && [LIST, EXPORT, SEARCH].contains(&action);
-    // A prefix that ends before an escaped character is only wider.
+    // Cut the prefix at the first escape sequence instead of unescaping it. A shorter prefix only widens the scope.
     let prefix = detail.strip_prefix("prefix \"");
     let prefix = prefix.and_then(|rest| rest.split(['"', '\\']).next());
     is_across.then(|| prefix.unwrap_or_default())
 }
 
-/// Returns true if a row is, or may be, about an interface whose name starts with `prefix`.
+/// Returns true if an audit row is, or may be, about an interface whose name starts with `prefix`.
 #[must_use]
 pub fn concerns(interface: &str, action: &str, detail: &str, prefix: &str) -> bool {
     match scope_of(interface, action, detail) {

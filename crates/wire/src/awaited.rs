@@ -1,4 +1,5 @@
-//! Awaited replies in the protocol.
+//! Protobuf conversions and helpers for awaited replies, which a receiver sends some time after a delivery, and for a
+//! receiver's *habits*: what has been learned or configured about how it replies.
 
 use crate::v1;
 use ordo_core::{
@@ -6,10 +7,12 @@ use ordo_core::{
     ReplyKey, Sequence,
 };
 
-/// The gateway's setting that a relay's reason for a delay names if the receiver serves too few connections.
+/// The name of the gateway setting that a relay mentions in its reason for a delay when the receiver accepts too few
+/// connections. Nodes look for this text to recognize that case.
 pub const CONNECTIONS_SETTING: &str = "send.connections";
 
-/// Converts what a message awaits to its form in a command.
+/// Converts the reply that message `sequence` awaits to the form used in commands: (sequence, key that identifies the
+/// reply, milliseconds until the reply is overdue).
 #[must_use]
 pub fn awaited_from_proto(
     sequence: Sequence,
@@ -24,7 +27,7 @@ pub fn awaited_from_proto(
     (sequence, key, awaited.due_after_ms)
 }
 
-/// Converts what a message awaits to the protocol.
+/// Converts the key and the timeout of an awaited reply to protobuf.
 #[must_use]
 pub fn awaited_to_proto(key: ReplyKey, due_after_ms: u32) -> v1::AwaitedReply {
     v1::AwaitedReply {
@@ -36,7 +39,7 @@ pub fn awaited_to_proto(key: ReplyKey, due_after_ms: u32) -> v1::AwaitedReply {
     }
 }
 
-/// How a destination's receiver replies.
+/// Converts the stored habits of a destination's receiver, which describe how it replies, to protobuf.
 #[must_use]
 pub fn habits_to_proto(
     awaited: Option<&AwaitedReplies>,
@@ -57,13 +60,14 @@ pub fn habits_to_proto(
     }
 }
 
-/// The hash by which habits name a receiver.
+/// Returns the hash of a receiver's name, by which `ReceiverHabits` identifies the receiver.
 #[must_use]
 pub fn receiver_hash(name: &str) -> u64 {
     DependencyId::of_receiver(name).0
 }
 
-/// Those of a destination's habits that were learned from this receiver, or from one that was not named.
+/// Returns the stored habits that were learned, not configured. Returns no habits if they belong to a receiver other
+/// than `receiver_hash`. A stored hash of 0 matches any receiver.
 #[must_use]
 pub fn learned_habits(stored: v1::ReceiverHabits, receiver_hash: u64) -> v1::ReceiverHabits {
     if ![0, receiver_hash].contains(&stored.receiver_hash()) {
@@ -77,7 +81,7 @@ pub fn learned_habits(stored: v1::ReceiverHabits, receiver_hash: u64) -> v1::Rec
     merged_habits(learned, v1::ReceiverHabits::default())
 }
 
-/// The habits that either of two observers has learned. Those that neither has learned are absent.
+/// Returns the union of two sets of learned receiver habits. A habit that is in neither set is absent from the result.
 #[must_use]
 pub fn merged_habits(one: v1::ReceiverHabits, other: v1::ReceiverHabits) -> v1::ReceiverHabits {
     let either = |has: fn(&v1::ReceiverHabits) -> bool| (has(&one) || has(&other)).then_some(true);
@@ -91,8 +95,9 @@ pub fn merged_habits(one: v1::ReceiverHabits, other: v1::ReceiverHabits) -> v1::
     }
 }
 
-/// Returns true if the cluster has to be told of `known`, because what it has stored differs. `awaits` says that the
-/// destination is about to await a reply, which must be attributed to the right receiver even if that has no habits.
+/// Returns true if the receiver habits that a consumer knows differ from those `stored` in the cluster, and so must be
+/// reported. `awaits` means that the destination is about to await a reply, which must be attributed to the right
+/// receiver even if that receiver has no habits.
 #[must_use]
 pub fn are_untold(known: v1::ReceiverHabits, stored: v1::ReceiverHabits, awaits: bool) -> bool {
     let values = |habits: v1::ReceiverHabits| {
@@ -107,14 +112,15 @@ pub fn are_untold(known: v1::ReceiverHabits, stored: v1::ReceiverHabits, awaits:
         ]
     };
     match stored.receiver_hash {
-        // Feature level 7 keeps only the first two.
+        // Feature level 7 stores no receiver hash, and only the first two habits.
         None => values(known)[..2] != values(stored)[..2],
         Some(0) if !awaits && !values(known).contains(&true) => values(known) != values(stored),
         Some(hash) => hash != known.receiver_hash() || values(known) != values(stored),
     }
 }
 
-/// Converts changes from the protocol, without what the feature level lacks.
+/// Converts changes to a destination's awaited replies from protobuf, dropping the fields that `level` does not
+/// support.
 #[must_use]
 pub fn changes_from_proto(changes: v1::ReplyChanges, level: FeatureLevel) -> ReplyChanges {
     let habits = changes.habits.unwrap_or_default();

@@ -1,10 +1,10 @@
-//! The codec of all services: prost's, but for how a frame is read.
+//! The gRPC codec of all services: prost's codec, with faster decoding of frames.
 //!
-//! A frame comes in a `BytesMut`, which is slow to read from: every number and every id takes calls that are not
-//! inlined. So it is taken out as a whole, which copies nothing, and decoded from there.
+//! A frame arrives in a `BytesMut`, which is slow to read from, because every number and id takes calls that are not
+//! inlined. The decoder therefore takes the whole frame out as `Bytes`, which copies nothing, and decodes from there.
 //!
-//! What busy streams mostly consist of is read here, field by field, in the order in which nodes and clients write it:
-//! prost looks up each field as if any could come.
+//! The messages that dominate busy streams have a fast path, which reads the fields in the order in which nodes and
+//! clients write them. prost is slower, since it must expect any field at any position.
 
 use crate::fields::Fields;
 use crate::tags::v1 as tags;
@@ -18,7 +18,7 @@ use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
-/// Encodes `T` and decodes `U`.
+/// A gRPC codec that encodes `T` with prost, and decodes `U` with [`FrameDecoder`].
 pub struct FrameCodec<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for FrameCodec<T, U> {
@@ -68,10 +68,11 @@ impl<U: Message + Default + 'static> Decoder for FrameDecoder<U> {
     }
 }
 
-/// Decodes a message to what prost decodes it to, or to the same error.
+/// Decodes a protobuf message, using the fast path where possible. The result, including any error, is the same as
+/// prost's.
 ///
 /// # Errors
-/// If it is none of this type.
+/// If `frame` is not a valid encoding of `M`.
 pub fn decode<M: Message + Default + 'static>(mut frame: Bytes) -> Result<M, DecodeError> {
     let mut message = M::default();
     let read = begin(&mut message, &frame);
@@ -80,7 +81,8 @@ pub fn decode<M: Message + Default + 'static>(mut frame: Bytes) -> Result<M, Dec
     Ok(message)
 }
 
-/// Reads what the frame begins with, if that is frequent in a message of this type, and returns its length.
+/// Decodes the leading assignments, reports or ingest batches of a frame on the fast path, if `message` has a type that
+/// contains them. Returns the number of bytes consumed; prost decodes the rest.
 fn begin(message: &mut dyn Any, frame: &Bytes) -> usize {
     let mut fields = Fields(frame);
     if let Some(response) = message.downcast_mut::<v1::WorkResponse>() {
@@ -128,7 +130,7 @@ fn chained_stage(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkChainedSt
     })
 }
 
-/// Reads a report that a stage is done, or that a message is not wanted.
+/// Decodes a report whose outcome is `Complete` or `Filter`. Other outcomes are left to prost.
 fn report(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkReport> {
     use tags::work_report as tag;
     Some(v1::WorkReport {

@@ -1,22 +1,23 @@
-//! What is wrong with a configuration, reported in the same way by every program that has one.
+//! Configuration errors, in a format shared by all of Ordo's programs.
 
 use std::fmt;
 
-/// One value that is not allowed.
+/// One invalid value in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The key, as in the file: `raft.heartbeat_ms`.
+    /// The setting's key as written in the file, such as `raft.heartbeat_ms`.
     pub key: String,
-    /// The value found.
+    /// The invalid value.
     pub value: String,
-    /// The allowed values.
+    /// A description of the allowed values.
     pub allowed: String,
-    /// The file, variable or flag that set it; `None` for a default, a missing value or a combination of values.
+    /// The file, environment variable or flag that set the value; `None` for a default, a missing value or a
+    /// combination of values.
     pub place: Option<String>,
 }
 
 impl Problem {
-    /// A value of no place that could be named.
+    /// Creates an error for a value whose source is unknown, so that `place` is `None`.
     #[must_use]
     pub fn new(
         key: impl Into<String>,
@@ -42,7 +43,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All problems of a configuration, one line each; never empty.
+/// All invalid values of a configuration, displayed one per line. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors(pub Vec<Problem>);
 

@@ -11,7 +11,7 @@ use ordo_core::{
 
 pub use ordo_core::{TRACE_HEADERS, digest};
 
-/// Converts a header from the protocol.
+/// Converts a header from protobuf.
 #[must_use]
 pub fn header_from_proto(header: v1::Header) -> Header {
     Header {
@@ -20,7 +20,7 @@ pub fn header_from_proto(header: v1::Header) -> Header {
     }
 }
 
-/// The hash that an audit row has to have behind one with the hash `before`.
+/// Computes the hash that an audit row must have in the hash chain, given the previous row's hash `before`.
 #[must_use]
 pub fn audit_hash(row: v1::AuditRow, before: &AuditHash) -> AuditHash {
     let number = row.number;
@@ -36,7 +36,7 @@ pub fn audit_hash(row: v1::AuditRow, before: &AuditHash) -> AuditHash {
     row.hash_after(before, number)
 }
 
-/// Why a message is skipped that has this outcome; `None` for one that is not.
+/// Returns the skip marker's reason for a message with this status; `None` if the message is not skipped.
 #[must_use]
 pub const fn skip_reason(status: Status) -> Option<SkipReason> {
     Some(match status {
@@ -54,13 +54,13 @@ pub const fn skip_reason(status: Status) -> Option<SkipReason> {
     })
 }
 
-/// Converts the key that messages of one patient or order share; empty for none.
+/// Converts a message key to protobuf, where empty means no key.
 #[must_use]
 pub fn key_to_proto(key: Option<&MessageKey>) -> Bytes {
     key.map_or_else(Bytes::new, |key| Bytes::copy_from_slice(key.bytes()))
 }
 
-/// Converts headers to the protocol.
+/// Converts headers to protobuf.
 #[must_use]
 pub fn headers_to_proto(headers: &[Header]) -> Vec<v1::Header> {
     headers
@@ -72,12 +72,12 @@ pub fn headers_to_proto(headers: &[Header]) -> Vec<v1::Header> {
         .collect()
 }
 
-/// Meaning of 0 in a field.
+/// How to interpret 0 in a numeric configuration field.
 #[derive(Clone, Copy)]
 enum Zero {
-    /// The field was left out, so its default applies: for configurations from clients.
+    /// 0 means that the field was omitted, so the default applies. Used for configurations from clients.
     Default,
-    /// The value 0: for configurations from the log.
+    /// 0 is a literal value. Used for configurations from the log, which are complete.
     Zero,
 }
 
@@ -90,10 +90,10 @@ impl Zero {
     }
 }
 
-/// Converts a client's configuration of an interface: fills in defaults and checks every value.
+/// Converts an interface configuration sent by a client: fills in defaults and validates every value.
 ///
 /// # Errors
-/// On the first invalid field; names the field, its value and what is allowed.
+/// For the first invalid field. The error names the field, the value and the allowed values.
 pub fn interface_config_from_proto(
     config: v1::InterfaceConfig,
 ) -> Result<InterfaceConfig, ConfigError> {
@@ -133,7 +133,8 @@ pub fn interface_config_from_proto(
     Ok(filled)
 }
 
-/// The highest feature level above 2 that a configuration needs, with the setting that needs it.
+/// Returns the highest feature level that a configuration needs, and the name of the setting that needs it; `None` if
+/// level 2 is enough.
 #[must_use]
 pub fn needed_level(config: &v1::InterfaceConfig) -> Option<(u32, &'static str)> {
     let (level, setting) = config_from_proto(config.clone(), Zero::Zero)
@@ -150,7 +151,8 @@ fn on_reject_from_proto(on_reject: Option<i32>) -> OnReject {
     }
 }
 
-/// The default is absent, so that entries and rows without final rejections are those of feature level 8.
+/// Encodes the default as absent, so that log entries and stored rows that use no final rejections are identical to
+/// those of feature level 8.
 fn on_reject_to_proto(on_reject: OnReject) -> Option<i32> {
     (on_reject == OnReject::Final).then_some(v1::OnReject::Final.into())
 }
@@ -221,8 +223,8 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
     }
 }
 
-/// The default in place of 0, which is no value of these fields: entries of versions that did not have them mean the
-/// default of that time.
+/// Replaces 0 with `default`, for fields in which 0 is never valid. This also applies to log entries: one written
+/// before the field existed means the default of that time.
 fn or<T: PartialEq + Default>(given: T, default: T) -> T {
     if given == T::default() {
         default
@@ -259,10 +261,11 @@ fn on_failure_to_proto(on_failure: OnFailure) -> Option<v1::FailurePolicy> {
     })
 }
 
-/// Converts an interface's configuration from a log entry: it is complete, so no default is filled in.
+/// Converts an interface configuration from a log entry. The entry's configuration is complete, so no default is filled
+/// in.
 ///
 /// # Errors
-/// If the configuration can't have been proposed.
+/// If the configuration has no destination, and so cannot have been proposed.
 pub fn interface_config_from_entry(
     config: v1::InterfaceConfig,
 ) -> Result<InterfaceConfig, DecodeError> {
@@ -274,7 +277,7 @@ pub fn interface_config_from_entry(
     }
 }
 
-/// Converts an interface's configuration to the protocol.
+/// Converts an interface configuration to protobuf, without the placeholders of removed destinations.
 #[must_use]
 pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfig {
     let mut proto = interface_config_to_row(config);
@@ -284,7 +287,8 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
     proto
 }
 
-/// Converts an interface's configuration for the store, with the placeholders of removed destinations.
+/// Converts an interface configuration to protobuf for the state store, including the placeholders of removed
+/// destinations.
 #[must_use]
 pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig {
     let stages = config.stages.iter().map(|stage| v1::StageConfig {
@@ -297,7 +301,8 @@ pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig 
         work_ms_max: stage.work_ms_max,
         deadline_ms: stage.deadline_ms,
         pause_ms_max: stage.pause_ms_max,
-        // Absent rather than false, so that entries and rows without it are those of feature level 3.
+        // Absent rather than false, so that log entries and stored rows without chaining are identical to those of
+        // feature level 3.
         chained: stage.chained.then_some(true),
         on_reject: on_reject_to_proto(stage.on_reject),
     });
@@ -309,7 +314,8 @@ pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig 
             max_attempts: destination.max_attempts,
             max_in_flight: destination.max_in_flight,
             on_failure: on_failure_to_proto(destination.on_failure),
-            // Absent rather than 0, so that entries and rows without them are those of feature level 2.
+            // Absent rather than 0, so that log entries and stored rows without these limits are identical to those of
+            // feature level 2.
             max_losses: Some(destination.max_losses).filter(|losses| *losses > 0),
             halt_after_failures: Some(destination.halt_after_failures)
                 .filter(|failures| *failures > 0),
@@ -345,7 +351,7 @@ pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig 
     }
 }
 
-/// Converts a receiver's reply from the protocol.
+/// Converts a receiver's reply from protobuf.
 #[must_use]
 pub fn reply_from_proto(reply: v1::ReceiverReply) -> Box<ordo_core::ReceiverReply> {
     Box::new(ordo_core::ReceiverReply {
@@ -358,7 +364,7 @@ pub fn reply_from_proto(reply: v1::ReceiverReply) -> Box<ordo_core::ReceiverRepl
     })
 }
 
-/// Converts a receiver's reply to the protocol.
+/// Converts a receiver's reply to protobuf.
 #[must_use]
 pub fn reply_to_proto(reply: &ordo_core::ReceiverReply) -> v1::ReceiverReply {
     v1::ReceiverReply {
@@ -368,7 +374,7 @@ pub fn reply_to_proto(reply: &ordo_core::ReceiverReply) -> v1::ReceiverReply {
         is_absent: reply.is_absent,
         is_implied: reply.is_implied,
         is_late: reply.is_late,
-        // An entry has these in the commands that follow the answer.
+        // In a log entry, these fields are carried by separate commands that follow the answer.
         is_rejection: false,
         awaited: None,
         habits: None,

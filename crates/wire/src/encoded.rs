@@ -1,7 +1,7 @@
-//! Protobuf that is written field by field.
+//! Hand-written protobuf encoding for hot paths.
 //!
-//! The generated types take an allocation for every id and name, and count all lengths several times. That is most of the
-//! work for what is sent tens of thousands of times a second.
+//! The generated types allocate for every id and name, and compute all lengths several times. That overhead would
+//! dominate the cost of messages that are sent tens of thousands of times a second.
 
 pub mod delivery;
 pub mod work;
@@ -15,13 +15,13 @@ use std::marker::PhantomData;
 use tonic::Status;
 use tonic::codec::{Codec, EncodeBuf, Encoder};
 
-/// An encoded message, or its beginning. Fields are named by their numbers in the protocol, and left out where they have
-/// their default.
+/// A buffer into which a protobuf message is encoded field by field. Fields are identified by their numbers, and
+/// omitted when they have the default value.
 #[derive(Default)]
 pub struct Encoded(pub Vec<u8>);
 
 impl Encoded {
-    /// Adds a number.
+    /// Appends a varint field, unless the value is 0.
     #[inline]
     pub(crate) fn number(&mut self, field: u32, value: impl Into<u64>) {
         let value = value.into();
@@ -31,7 +31,7 @@ impl Encoded {
         }
     }
 
-    /// Adds a number of a `fixed64` field.
+    /// Appends a `fixed64` field, unless the value is 0.
     pub(crate) fn fixed(&mut self, field: u32, value: u64) {
         if value != 0 {
             self.varint(u64::from(field << 3 | 1));
@@ -39,7 +39,7 @@ impl Encoded {
         }
     }
 
-    /// Adds bytes, or a text's.
+    /// Appends a `bytes` or `string` field, unless the value is empty.
     #[inline]
     pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) {
         if !value.is_empty() {
@@ -47,7 +47,7 @@ impl Encoded {
         }
     }
 
-    /// Adds bytes, even if there are none, of a field that may be absent.
+    /// Appends a `bytes` field even if the value is empty, for optional fields in which empty differs from absent.
     #[inline]
     pub(crate) fn bytes_or_none(&mut self, field: u32, value: &[u8]) {
         self.varint(u64::from(field << 3 | 2));
@@ -55,7 +55,8 @@ impl Encoded {
         self.0.extend_from_slice(value);
     }
 
-    /// Adds a message with the fields that `write` adds, a payload of `payload_bytes` among them.
+    /// Appends a nested message whose fields `write` adds. `payload_bytes` is a lower bound on the nested message's
+    /// length, used to reserve space for the length prefix.
     #[inline]
     pub(crate) fn message<T>(
         &mut self,
@@ -64,8 +65,8 @@ impl Encoded {
         write: impl FnOnce(&mut Self) -> T,
     ) -> T {
         self.varint(u64::from(field << 3 | 2));
-        // The message's length goes here, but is known only at the end. This reserves the space that the payload's
-        // length takes. If that is too little, the message is moved.
+        // The length prefix goes here, but the length is known only at the end. Reserve as many bytes as
+        // `payload_bytes` needs. If that is too few, the nested message is shifted afterward.
         let place = self.0.len();
         self.varint(payload_bytes as u64);
         let begin = self.0.len();
@@ -81,7 +82,7 @@ impl Encoded {
         written
     }
 
-    /// Adds headers.
+    /// Appends headers as a repeated field.
     pub(crate) fn headers(&mut self, field: u32, headers: &[Header]) {
         for header in headers {
             self.message(field, 0, |to| {
@@ -91,12 +92,12 @@ impl Encoded {
         }
     }
 
-    /// Adds all fields of a message.
+    /// Appends all fields of a prost message.
     pub fn fields_of(&mut self, message: &impl Message) {
         message.encode(&mut self.0).expect("a Vec takes everything");
     }
 
-    /// Adds a number without its field, as one of several.
+    /// Appends a bare varint without a field key, such as an element of a packed repeated field.
     #[inline]
     pub(crate) fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
@@ -107,7 +108,7 @@ impl Encoded {
     }
 }
 
-/// The codec of who sends [`Encoded`] messages and receives `Q`.
+/// A gRPC codec that sends [`EncodedMessage`] buffers and receives messages of type `Q`.
 pub struct EncodedCodec<Q>(PhantomData<Q>);
 
 impl<Q> Default for EncodedCodec<Q> {
@@ -131,7 +132,7 @@ impl<Q: Message + Default + 'static> Codec for EncodedCodec<Q> {
     }
 }
 
-/// The encoder of [`EncodedCodec`].
+/// The encoder of [`EncodedCodec`], which copies the already encoded bytes into the frame.
 pub struct Copier;
 
 impl Encoder for Copier {

@@ -1,4 +1,4 @@
-//! Log entries: the state machine's commands as protobuf behind a version byte.
+//! The encoding of Raft log entries: a version byte, followed by the state machine's commands as protobuf.
 
 mod access;
 mod frequent;
@@ -19,18 +19,19 @@ use prost::encoding::{DecodeContext, decode_key, skip_field, uint32, uint64};
 
 /// Version byte at the start of every entry.
 pub const ENTRY_VERSION: u8 = 2;
-/// The version byte of 0.1.0, which would pass over `rules` and apply every entry by its own.
+/// The version byte of Ordo 0.1.0, which is still read but no longer written. That release ignores the `rules` field,
+/// and would apply an entry of any feature level by its own rules.
 const VERSION_WITHOUT_RULES: u8 = 1;
 
-/// The bytes are not an entry of a known version: the log is damaged, or was written by a newer version.
+/// A log entry cannot be decoded: the log is damaged, or was written by a newer version of Ordo.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The version is unknown.
+    /// The entry's version byte is unknown.
     #[error(
         "it was written by a newer version of Ordo (format {0}; this version supports up to {ENTRY_VERSION}); upgrade this node"
     )]
     Version(u8),
-    /// Its feature level is not supported.
+    /// The entry's feature level is not supported.
     #[error(
         "it was written by a newer version of Ordo (feature level {0}; this version supports up to {latest}); upgrade this node",
         latest = FeatureLevel::LATEST
@@ -44,7 +45,7 @@ pub enum DecodeError {
     Field(&'static str),
 }
 
-/// About what a command takes in an entry, without its payload.
+/// Approximate encoded size of a command without its payload, used to preallocate the entry's buffer.
 const COMMAND_BYTES: usize = 64;
 
 /// Encodes an entry.
@@ -60,7 +61,8 @@ pub fn encode(entry: &Entry) -> Bytes {
     });
     let mut encoded = Encoded(Vec::with_capacity(COMMAND_BYTES + bytes.sum::<usize>()));
     encoded.0.push(ENTRY_VERSION);
-    // Encoded parts of a message, one after the other, are the whole one.
+    // Concatenated protobuf encodings merge into one message, so the fixed fields and each command can be encoded
+    // separately.
     encoded.fields_of(&proto::Entry {
         cluster_time_ms: entry.cluster_time.0,
         wall_time_ms: entry.wall_time.0,
@@ -82,7 +84,8 @@ pub fn encode(entry: &Entry) -> Bytes {
     encoded.0.into()
 }
 
-/// Entries of level 1 have no such field.
+/// Converts a feature level to the entry's `rules` field. Level 1 becomes 0, because entries of that level omit the
+/// field.
 const fn level_to_proto(level: FeatureLevel) -> u32 {
     match level {
         FeatureLevel::V1 => 0,
@@ -90,7 +93,8 @@ const fn level_to_proto(level: FeatureLevel) -> u32 {
     }
 }
 
-/// Version 0.1 wrote 1 or 2 for the entries of level 2.
+/// Converts an entry's `rules` field to a feature level. Both 1 and 2 mean level 2, because version 0.1 wrote either
+/// for that level.
 const fn level_from_proto(rules: u32) -> FeatureLevel {
     match rules {
         0 => FeatureLevel::V1,
@@ -119,12 +123,14 @@ pub fn decode(mut bytes: Bytes) -> Result<Entry, DecodeError> {
         if frequent::read(&mut bytes, &mut commands).is_some() {
             continue;
         }
-        // Any other field goes through prost, one at a time, so that the commands stay in order.
+        // Any field that the fast path does not handle goes through prost, one field at a time, so that the commands
+        // stay in order.
         let (tag, wire_type) = decode_key(&mut bytes)?;
         entry.merge_field(tag, wire_type, &mut bytes, DecodeContext::default())?;
         match entry.commands.pop().map(command_from_proto) {
             Some(Ok(command)) => commands.push(command),
-            // Reported only at the end: the level may stand behind it, and say that a later version wrote it.
+            // Defer the error: the feature level may come later in the entry and show that a newer version wrote it,
+            // which is the better error.
             Some(Err(error)) => impossible = impossible.or(Some(error)),
             None => {}
         }
@@ -170,8 +176,8 @@ pub fn wall_time_of(entry: &[u8]) -> WallTime {
     WallTime(read(entry.get(1..).unwrap_or_default()).unwrap_or(0))
 }
 
-/// Reads only the `rules` field of an encoded entry, and skips its commands. Returns 0 if the field is absent or the
-/// entry is malformed; [`decode`] reports the latter.
+/// Reads only the `rules` field of an encoded entry, which holds the feature level, and skips the commands. Returns 0
+/// if the field is absent or the entry is malformed; [`decode`] reports the latter.
 #[must_use]
 pub fn rules_of(entry: &[u8]) -> u32 {
     let read = |mut fields: &[u8]| {

@@ -1,18 +1,18 @@
-//! Protobuf that is read field by field.
+//! A hand-written protobuf reader for hot paths.
 //!
-//! What bytes mean is still for prost to say: where a field is unknown, repeated, in another order or impossible,
-//! nothing is read here.
+//! The reader handles only the expected encoding. It stops at a field that is unknown, duplicated, out of order or
+//! invalid, and the caller then falls back to prost, which remains the authority on what the bytes mean.
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{WireType, decode_varint};
 use std::iter;
 
-/// What is left to be read of a message, whose fields are asked for in the order of their tags. One that is not as
-/// expected stays, with everything behind it, so that the message does not end.
+/// A cursor over the unread fields of a protobuf message, which must be requested in order of field number. An
+/// unexpected field is never consumed, so it blocks all later fields and makes `end` fail.
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Fields<'a> {
-    /// The value of the next field, if it is this one.
+    /// Consumes the next field and returns its value, if the field has this tag and wire type and `read` succeeds.
     #[inline]
     fn field<T>(
         &mut self,
@@ -59,14 +59,16 @@ impl<'a> Fields<'a> {
         .unwrap_or_default()
     }
 
-    /// Bytes, as a slice of the frame that they are in.
+    /// Reads a `bytes` field as a zero-copy slice of `frame`, the buffer being decoded. Returns empty bytes if the
+    /// field is not next.
     #[inline]
     pub(crate) fn slice(&mut self, tag: u32, frame: &Bytes) -> Bytes {
         self.bytes(tag)
             .map_or_else(Bytes::new, |bytes| frame.slice_ref(bytes))
     }
 
-    /// The messages that come next in a repeated field, up to one that `read` does not read to its end.
+    /// Reads the consecutive elements of a repeated message field, stopping before the first that `read` does not
+    /// consume completely.
     #[inline]
     pub(crate) fn messages<M>(
         &mut self,
@@ -78,7 +80,7 @@ impl<'a> Fields<'a> {
         messages
     }
 
-    /// A message, if `read` reads it to its end.
+    /// Reads a nested message. Returns `None`, and consumes nothing, unless `read` consumes all of the nested message.
     #[inline]
     pub(crate) fn message<M>(
         &mut self,
@@ -93,13 +95,13 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Number of fields with this tag that come next.
+    /// Counts the consecutive length-delimited fields with this tag at the cursor.
     #[inline]
     pub(crate) fn count(mut self, tag: u32) -> usize {
         iter::from_fn(|| self.bytes(tag)).count()
     }
 
-    /// `None` if something was not read.
+    /// Returns `Some` if the whole message has been consumed.
     #[inline]
     pub(crate) fn end(self) -> Option<()> {
         self.0.is_empty().then_some(())
@@ -114,7 +116,7 @@ fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(bytes)
 }
 
-/// Nearly all are one or two bytes, which take no call.
+/// Reads a varint. The one-byte and two-byte cases, which cover nearly all values, are inlined.
 #[inline(always)]
 pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
     let (value, after) = match *rest {
@@ -131,7 +133,8 @@ fn long_varint(mut bytes: &[u8]) -> Option<(u64, &[u8])> {
     Some((decode_varint(&mut bytes).ok()?, bytes))
 }
 
-/// The first byte of a field's key. All tags here are below 32: from 16 on a 1 follows.
+/// Returns the first byte of a field's key. The tag must be below 32. For tags from 16 on, the key has a second byte,
+/// which is always 1.
 #[inline]
 const fn key(tag: u32, wire_type: WireType) -> u8 {
     debug_assert!(tag < 32);

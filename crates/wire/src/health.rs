@@ -1,9 +1,9 @@
-//! Constructs the problems of nodes and of the cluster.
+//! A constructor for `ClusterProblem`, which describes a problem of a node or of the cluster.
 
 use crate::v1::{ClusterProblem, ClusterProblemKind};
 
 impl ClusterProblemKind {
-    /// A problem of this kind, with a sentence for operators.
+    /// Creates a problem of this kind. `text` is a sentence for operators.
     pub fn problem(self, text: impl Into<String>) -> ClusterProblem {
         ClusterProblem {
             kind: self.into(),

@@ -1,5 +1,5 @@
-//! What clients and nodes must agree on across a restore: the metadata that keeps clients off the nodes of an older
-//! incarnation, and idempotency keys.
+//! What clients and nodes must agree on across a restore: the gRPC metadata that keeps clients away from nodes of an
+//! older incarnation, and the derivation of idempotency keys.
 
 use crate::status::Failure;
 use crate::v1::Reason;
@@ -7,15 +7,16 @@ use sha1::{Digest, Sha1};
 use tonic::codegen::http::HeaderMap;
 use uuid::Uuid;
 
-/// The metadata of a response with the node's incarnation, and of a request with the highest that the client has seen.
+/// The gRPC metadata key for an incarnation. A response carries the node's incarnation, and a request the highest that
+/// the client has seen.
 pub const METADATA: &str = "ordo-incarnation";
 /// The incarnation of a cluster that was never restored.
 pub const FIRST: u32 = 1;
 
-/// Reads the incarnation of a request or response; [`FIRST`] if it has none.
+/// Reads the incarnation from the headers of a request or response; [`FIRST`] if the header is absent.
 ///
 /// # Errors
-/// If the metadata is not a number.
+/// If the header's value is not a number.
 pub fn of_headers(headers: &HeaderMap) -> Result<u32, Failure> {
     let Some(value) = headers.get(METADATA) else {
         return Ok(FIRST);
@@ -29,8 +30,8 @@ pub fn of_headers(headers: &HeaderMap) -> Result<u32, Failure> {
     })
 }
 
-/// Returns true if a node of any incarnation serves the call with this HTTP/2 path. Operators need these calls to find
-/// out what a node is.
+/// Returns true if the call with this HTTP/2 path is exempt from the incarnation check. Operators need these calls to
+/// identify a node of any incarnation.
 #[must_use]
 pub fn is_exempt(path: &str) -> bool {
     path.starts_with("/grpc.health.")
@@ -40,7 +41,7 @@ pub fn is_exempt(path: &str) -> bool {
         )
 }
 
-/// The failure of a call to `node`, whose incarnation is lower than the one that the client requires.
+/// Builds the failure for a call to `node`, whose incarnation is lower than the client requires.
 #[must_use]
 pub fn too_old(node: &str, incarnation: u32, required: u32) -> Failure {
     let text = format!(
@@ -50,7 +51,8 @@ pub fn too_old(node: &str, incarnation: u32, required: u32) -> Failure {
     Failure::new(Reason::OldIncarnation, text)
 }
 
-/// What the idempotency key of an assignment is derived from. The derivation is permanent: other systems store the keys.
+/// The inputs from which an assignment's idempotency key is derived. The derivation must never change, because other
+/// systems store the keys.
 #[allow(missing_docs, reason = "the fields are documented in proto/")]
 pub struct KeyParts<'a> {
     pub interface_id: Uuid,
@@ -61,7 +63,7 @@ pub struct KeyParts<'a> {
 }
 
 impl KeyParts<'_> {
-    /// Derives the key: a UUID of version 5 in the namespace of the interface.
+    /// Derives the idempotency key: a version 5 UUID, with the interface's id as the namespace.
     #[must_use]
     pub fn key(&self) -> Uuid {
         let Self {
@@ -73,7 +75,8 @@ impl KeyParts<'_> {
         } = self;
         let mut sha1 = Sha1::new_with_prefix(interface_id);
         let mut digits = itoa::Buffer::new();
-        // Numbers on both sides of the stage's name keep it apart from them, whatever it contains.
+        // The stage name is the only free-form part and has numbers on both sides, so the hashed text is unambiguous
+        // whatever the name contains.
         for number in [u64::from(*incarnation), *origin] {
             sha1.update(digits.format(number));
             sha1.update("/");

@@ -1,5 +1,6 @@
-//! Ties a change to the interface that the caller has seen. Names, sequences, turns and versions all repeat when an
-//! interface is deleted and created again, or restored. Its id and the cluster's incarnation together do not.
+//! Ties a change to the instance of an interface that the caller has seen. Names, sequences, turns and versions can all
+//! repeat when an interface is deleted and created again, or restored. The pair of interface id and cluster incarnation
+//! cannot.
 
 use crate::request::quoted;
 use crate::status::Failure;
@@ -7,15 +8,16 @@ use crate::v1::{self, Reason};
 use std::fmt;
 use uuid::Uuid;
 
-/// The metadata of a change with the instance that it is meant for.
+/// The gRPC metadata key with which a request names the interface instance that it means to change.
 pub const METADATA: &str = "ordo-instance";
-/// The field that a refusal names if the instance is another, which tells it from a stale turn.
+/// The field named by a `Stale` failure when the instance does not match, which distinguishes that case from a stale
+/// turn.
 pub const FIELD: &str = "instance";
-/// Digits of the id in the short form.
+/// Number of hexadecimal digits of the interface id in an instance's short form.
 const SHORT_DIGITS: usize = 8;
 
-/// One interface in one incarnation of the cluster, written `ID@INCARNATION`. `ID` is the interface's UUID, or its first
-/// eight digits.
+/// One interface in one incarnation of the cluster, written `ID@INCARNATION`. `ID` is the interface's UUID, or the
+/// first eight digits of the UUID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
     id: String,
@@ -23,24 +25,24 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// The instance of the interface with this id.
+    /// Creates the instance for an interface id in the given incarnation.
     #[must_use]
     pub fn new(id: Uuid, incarnation: u32) -> Self {
         let id = id.to_string();
         Self { id, incarnation }
     }
 
-    /// The instance of an interface that was read.
+    /// Returns the instance of an interface as described by a node's response.
     #[must_use]
     pub fn of(interface: &v1::Interface) -> Self {
         let id = Uuid::from_slice(&interface.interface_id).unwrap_or_default();
         Self::new(id, interface.incarnation)
     }
 
-    /// Reads the value of `field`.
+    /// Parses `text` as `ID@INCARNATION`.
     ///
     /// # Errors
-    /// If it is not an instance.
+    /// If the text has another form. The error names `field`.
     pub fn parse(field: &str, text: &str) -> Result<Self, Failure> {
         let parsed = text.split_once('@').and_then(|(id, incarnation)| {
             let is_short =
@@ -62,16 +64,16 @@ impl Instance {
         })
     }
 
-    /// The short form, for commands that people copy.
+    /// Returns the short form, with eight digits of the id, for commands that operators copy.
     #[must_use]
     pub fn short(&self) -> String {
         format!("{}@{}", &self.id[..SHORT_DIGITS], self.incarnation)
     }
 
-    /// Checks that `current`, the instance that the interface has now, is this one.
+    /// Checks that this instance matches `current`, the interface's present instance.
     ///
     /// # Errors
-    /// With [`Reason::Stale`] if it is another.
+    /// With [`Reason::Stale`] if the instances differ.
     pub fn check(&self, current: &Self) -> Result<(), Failure> {
         let cause = if self.incarnation != current.incarnation {
             "the cluster was restored from a backup"

@@ -1,11 +1,11 @@
-//! Time limits for a consumer's grant, which node and client have to agree on, with the relations between them, and the
-//! clock that measures leases.
+//! The timeouts of a consumer's grant, on which node and client must agree, and the clock that measures leases.
 //!
-//! A holder that falls silent is replaced by another one. If a receiver can't fence, nothing of the first holder may be
-//! in progress when the second begins. So a holder starts nothing later than [`BEGIN_WITHIN`] after it sent the last
-//! heartbeat that was answered, and has aborted everything in progress by [`ABORT_WITHIN`]. The node received that
-//! heartbeat later than it was sent, and ends the grant after [`SILENCE_MAX`]. A new leader counts that time from its
-//! election, which is later, too: a heartbeat is answered only after a quorum has confirmed the leader since it arrived.
+//! A grant's holder that falls silent is replaced. If the receiver cannot fence, the old holder must have nothing in
+//! flight when the new one begins. A holder therefore starts no delivery later than [`BEGIN_WITHIN`] after sending the
+//! last heartbeat that was answered, and aborts everything in flight by [`ABORT_WITHIN`]. The node ends the grant
+//! [`SILENCE_MAX`] after receiving that heartbeat, which is later than the sending. A new leader counts from its
+//! election, which is also later, because a heartbeat is answered only after a quorum has confirmed the leader since
+//! the heartbeat arrived.
 
 use std::fmt;
 use std::ops::Add;
@@ -17,23 +17,23 @@ use tokio::time::Instant;
 pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// Time after sending the last answered heartbeat within which a consumer may start a delivery.
 pub const BEGIN_WITHIN: Duration = Duration::from_secs(3);
-/// Time after the same heartbeat by which a consumer has aborted everything in progress.
+/// Time after sending the last answered heartbeat by which a consumer must have aborted every delivery in flight.
 pub const ABORT_WITHIN: Duration = Duration::from_secs(5);
-/// Time without a heartbeat after which a grant ends.
+/// Time without a heartbeat after which the leader ends a consumer's grant.
 pub const SILENCE_MAX: Duration = Duration::from_secs(6);
-/// Largest delay of an abort: a late timer, a busy processor, the reading of the clocks.
+/// Safety margin for an abort that happens late, because of a late timer, a busy processor or imprecise clock readings.
 const ABORT_LATE_MAX: Duration = Duration::from_secs(1);
 
-// One heartbeat may be lost without consequences.
+// A consumer must be able to lose one heartbeat without having to pause its deliveries.
 const _: () = assert!(2 * HEARTBEAT_EVERY.as_millis() <= BEGIN_WITHIN.as_millis());
 const _: () = assert!(BEGIN_WITHIN.as_millis() < ABORT_WITHIN.as_millis());
 const _: () =
     assert!(ABORT_WITHIN.as_millis() + ABORT_LATE_MAX.as_millis() <= SILENCE_MAX.as_millis());
 
-/// Measures for how long the machine has been suspended in total. Leases are measured by the time since the machine was
-/// started: the clock of timers stands still while a machine is suspended, but the leases of others go on.
+/// A monotonic clock that includes the time during which the machine was suspended. Leases need such a clock: the clock
+/// of timers stops during a suspension, but a lease keeps running out on other machines.
 ///
-/// Only decisions use this clock. Timers run by their own, so code that a timer wakes must check this clock again.
+/// Timers do not use this clock, so code that a timer wakes must check this clock again before deciding anything.
 #[derive(Clone)]
 pub struct BootClock(Arc<dyn Fn() -> Duration + Send + Sync>);
 
@@ -42,25 +42,25 @@ pub struct BootClock(Arc<dyn Fn() -> Duration + Send + Sync>);
 pub struct BootInstant(Instant);
 
 impl BootClock {
-    /// Creates a clock from a function that returns the total time of suspension, which must never decrease.
+    /// Creates a clock from a function that returns the total time spent suspended. That value must never decrease.
     pub fn new(suspended: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self(Arc::new(suspended))
     }
 
-    /// Total time for which the machine has been suspended.
+    /// Returns the total time for which the machine has been suspended.
     #[must_use]
     pub fn suspended(&self) -> Duration {
         (self.0)()
     }
 
-    /// The current time.
+    /// Returns the current time, including time spent suspended.
     #[must_use]
     pub fn now(&self) -> BootInstant {
         BootInstant(Instant::now() + self.suspended())
     }
 }
 
-/// The machine's own clock.
+/// The default clock gets the time spent suspended from the operating system.
 impl Default for BootClock {
     fn default() -> Self {
         Self::new(suspended)
@@ -74,7 +74,7 @@ impl fmt::Debug for BootClock {
 }
 
 impl BootInstant {
-    /// The time since `earlier`; zero if that is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_duration_since(earlier.0)
@@ -89,8 +89,8 @@ impl Add<Duration> for BootInstant {
     }
 }
 
-/// Difference between CLOCK_BOOTTIME and CLOCK_MONOTONIC. They can't be read at the same moment, so the least disturbed
-/// of a few attempts counts.
+/// Returns the total time spent suspended: the difference between `CLOCK_BOOTTIME` and `CLOCK_MONOTONIC`. The two
+/// clocks cannot be read atomically, so the fastest of a few attempts is used.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn suspended() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
@@ -118,7 +118,7 @@ fn suspended() -> Duration {
     found
 }
 
-/// This platform does not report suspensions.
+/// Returns zero, because this platform does not report time spent suspended.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 fn suspended() -> Duration {
     Duration::ZERO

@@ -30,7 +30,8 @@ pub mod tolerance;
 pub mod unary;
 pub mod units;
 
-/// Builds a large value where it stays. `push` builds it on the stack and copies it, because the list may have to grow.
+/// Pushes a large value by building it in place. `Vec::push` would build the value on the stack and then copy it,
+/// because the vector may have to grow first.
 #[inline]
 pub fn push_with<T>(list: &mut Vec<T>, build: impl FnOnce() -> T) {
     list.extend(std::iter::once_with(build));
@@ -42,20 +43,20 @@ pub mod v1 {
     tonic::include_proto!("ordo.v1");
 }
 
-/// Servers whose responses the node [encodes](crate::encoded) itself.
+/// The gRPC servers whose responses the node [encodes](crate::encoded) by hand.
 #[allow(missing_docs, clippy::all, reason = "generated")]
 pub mod servers {
     tonic::include_proto!("ordo.v1.WorkService");
     tonic::include_proto!("ordo.v1.DeliveryService");
 }
 
-/// A client that [encodes](crate::encoded) its requests itself.
+/// The gRPC client whose requests a worker [encodes](crate::encoded) by hand.
 #[allow(missing_docs, clippy::all, reason = "generated")]
 pub mod clients {
     tonic::include_proto!("clients/ordo.v1.WorkService");
 }
 
-/// The protocol of Raft log entries and between nodes, `ordo.internal.v1`.
+/// The internal protocol, `ordo.internal.v1`: Raft log entries and calls between nodes.
 #[allow(missing_docs, clippy::all, reason = "generated; documented in proto/")]
 pub mod internal {
     #[allow(missing_docs, clippy::all, reason = "generated; documented in proto/")]

@@ -1,7 +1,8 @@
 //! Limits that clients and nodes must agree on, and the relations that guarantees depend on.
 //!
-//! Limits of interfaces and messages belong to the state machine ([`ordo_core::limits`]); those that clients need are
-//! exported here. A grant's times are in [`lease`](crate::lease). A limit that a single file needs stays in that file.
+//! Limits of interfaces and messages belong to the state machine ([`ordo_core::limits`]); the ones that clients need
+//! are re-exported here. The timeouts of a consumer's grant are in [`lease`](crate::lease). A limit that a single file
+//! needs stays in that file.
 
 pub use ordo_core::limits::{
     FIRST_SEQUENCE_MAX, HOLD_REASON_BYTES_MAX, INTERFACE_NAME_BYTES_MAX, KEY_BYTES_MAX,
@@ -12,70 +13,75 @@ pub use ordo_core::limits::{
 use ordo_core::limits::{HEADER_BYTES_MAX, LEASE_MS_DEFAULT};
 use std::time::Duration;
 
-/// Bytes of one frame of messages, reports, assignments or deliveries, in either direction: enough for the largest
-/// payload allowed, and others beside it.
+/// Maximum size of one frame of messages, reports, assignments or deliveries, in either direction. Leaves room for
+/// other items beside the largest allowed payload.
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
-/// Changes in one `ChangeInterfaces` call.
+/// Maximum number of changes in one `ChangeInterfaces` call.
 pub const INTERFACE_CHANGES_MAX: usize = 1_000;
-/// Periods in one `CountMessages`.
+/// Maximum number of time periods in one `CountMessages` call.
 pub const COUNT_PERIODS_MAX: usize = 1_000;
-/// Interfaces in one `GetOwnership` call.
+/// Maximum number of interfaces in one `GetOwnership` call.
 pub const OWNERSHIP_INTERFACES_MAX: usize = 1_000;
-/// Message ids in one `GetOwnership` call, over all of its interfaces.
+/// Maximum number of message ids in one `GetOwnership` call, over all interfaces.
 pub const OWNERSHIP_IDS_MAX: usize = 10_000;
-/// Most messages in one `AwaitStage` call.
+/// Maximum number of messages in one `AwaitStage` call.
 pub const AWAITED_MESSAGES_MAX: usize = 1_000;
-/// Longest wait of an `AwaitStage` call, in milliseconds.
+/// Maximum time that an `AwaitStage` call may wait, in milliseconds.
 pub const STAGE_WAIT_MS_MAX: u64 = 60_000;
-/// Time for which a node may serve the same page of metrics.
+/// How long a node may serve a cached copy of its metrics page.
 pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
-/// Bytes of one frame from a consumer: it carries no payloads.
+/// Maximum size of one frame from a consumer. Such frames carry no payloads.
 pub const ANSWERS_BYTES_MAX: usize = 4 << 20;
-/// Bytes of one response or frame that a client accepts from a node. More than today's nodes send, so that a later
-/// version may send more.
+/// Maximum size of one response or frame that a client accepts from a node. This is more than current nodes send, to
+/// leave room for later versions.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// Bytes of one response or frame that gRPC clients accept by default. A node exceeds it only for a single payload that
-/// does not fit.
+/// The default limit of gRPC clients on the size of a received message. A node exceeds this size only for a single
+/// payload that does not fit.
 pub const RECEIVE_BYTES_DEFAULT: usize = 4 << 20;
-/// Bytes of payload and headers that a client puts into one message or report: what is larger fits into no frame. It is
-/// more than any interface allows, so that a node can refuse a payload that is too large and say why.
+/// Maximum size of the payload and headers that a client puts into one message or report; anything larger would not fit
+/// into a frame. This is more than any interface allows, so that an oversized payload reaches the node, which refuses
+/// it and says why.
 pub const BODY_BYTES_MAX: usize = 30 << 20;
-/// Bytes of results after which a worker begins no further stage of a chain. All of them go into one log entry, which
-/// holds up the entries behind it.
+/// Total size of results after which a worker starts no further stage of a chain. All results of a chain go into one
+/// log entry, and a large entry delays the entries behind it.
 pub const CHAIN_BYTES_TARGET: usize = 4 << 20;
 
-/// Bytes of bodies after which a client begins another frame; a single larger body is sent alone.
+/// Total size of message bodies after which a client starts a new frame. A single larger body is sent alone.
 pub const FRAME_BYTES_TARGET: usize = 1 << 20;
-/// Messages, or reports, that a client puts into one frame. A node estimates a frame's decoded size, and ends the stream
-/// if it is too large; the same goes for the next three.
+/// Maximum number of messages or reports that a client puts into one frame. A node estimates each frame's decoded size,
+/// and ends the stream if that is too large. The same reason applies to `FRAME_PARTS_MAX`, `FRAME_EXTENDS_MAX` and
+/// `FRAME_SUBSCRIPTIONS_MAX`.
 pub const FRAME_ITEMS_MAX: usize = 4_096;
-/// Headers, and the destinations and chained outcomes of reports, that a client puts into one frame.
+/// Maximum total number of headers, and of destinations and chained outcomes in reports, that a client puts into one
+/// frame.
 pub const FRAME_PARTS_MAX: usize = 50_000;
-/// Leases that a worker extends in one frame.
+/// Maximum number of leases that a worker extends in one frame.
 pub const FRAME_EXTENDS_MAX: usize = 50_000;
-/// New subscriptions that a consumer puts into one frame, and subscriptions that it answers for.
+/// Maximum number of new subscriptions, and of subscriptions with answers, that a consumer puts into one frame.
 pub const FRAME_SUBSCRIPTIONS_MAX: usize = 1_024;
 
-/// Assignments that a worker may hold at once.
+/// Maximum number of assignments that a worker may hold at once.
 pub const CREDITS_MAX: u32 = 100_000;
 
-/// Assignments that a worker is given before the next one has its turn.
+/// Maximum number of assignments that the dispatcher gives to one worker before moving on to the next worker.
 pub const BATCH_MAX: u32 = 32;
 
-/// Longest pause of a client that has just lost its node before it tries the next one.
+/// Maximum pause before a client that has just lost its connection tries the next node.
 pub const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Time that a new leader gives workers to come back and name what they hold, before it assigns the rest.
+/// Grace period in which a new leader lets workers reconnect and report the assignments that they hold, before
+/// assigning the remaining work.
 pub const LEADER_GRACE: Duration = Duration::from_millis(200);
-/// Time that a worker whose stream closed has to come back, in milliseconds of cluster time: then its leases end.
+/// Grace period for a worker to reconnect after its stream has closed, in milliseconds of cluster time. After that, the
+/// worker's leases end.
 pub const RECONNECT_GRACE_MS: u64 = 1_000;
 /// Interval between a worker's heartbeats.
 pub const WORKER_HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
-/// Silence after which a worker gives its node up at first: a healthy one at least answers heartbeats.
+/// Initial timeout after which a worker abandons a silent node. A healthy node at least answers heartbeats.
 pub const WORKER_SILENCE_MAX: Duration = Duration::from_secs(6);
 
-/// Bytes of protobuf around one header, at most.
+/// Upper bound on the protobuf overhead of one header.
 const HEADER_FRAMING_BYTES: usize = 16;
-/// Bytes of protobuf around one subscription or answer, with its ids and numbers, at most.
+/// Upper bound on the protobuf overhead of one subscription or answer, including its ids and numbers.
 const ITEM_FRAMING_BYTES: usize = 256;
 
 const _: () = assert!(

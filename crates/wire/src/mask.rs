@@ -1,4 +1,5 @@
-//! The `update_mask` of an update. The settings come from the protos, so a new one needs no change here.
+//! Computes and applies the `update_mask` of an interface update. The list of settings is generated from the protos, so
+//! a new setting needs no change here.
 
 use crate::request::quoted;
 use crate::status::Failure;
@@ -7,17 +8,18 @@ use ordo_core::limits::STAGES_MAX;
 pub use prost_types::FieldMask;
 use std::collections::BTreeSet;
 
-/// The configuration of an interface, a stage or a destination.
+/// Access by field name to the protobuf configuration of an interface, a stage or a destination.
 pub trait Settings: Clone + Default {
-    /// The names of its fields.
+    /// The names of all fields of the configuration.
     const FIELDS: &[&str];
-    /// Returns true if it differs from `other` in a field.
+    /// Returns true if `self` and `other` differ in the named field.
     fn differs(&self, other: &Self, field: &str) -> bool;
-    /// Takes a field from `other`.
+    /// Copies the named field from `other`.
     fn copy(&mut self, other: &Self, field: &str);
-    /// Takes the optional fields that it lacks from `other`.
+    /// Copies from `other` each optional field that is absent in `self`.
     fn fill_absent(&mut self, other: &Self);
-    /// Sets those to 0 instead, so that an update without a mask resets them.
+    /// Sets to its zero value each optional field that is absent in `self` but present in `other`, so that an update
+    /// without a mask resets that field.
     fn reset_absent(&mut self, other: &Self);
 }
 
@@ -53,12 +55,12 @@ macro_rules! settings {
 
 include!(concat!(env!("OUT_DIR"), "/settings.rs"));
 
-/// The stage or destination among `parts` that has the name of `part`.
+/// Finds the stage or destination in `parts` that has the same name as `part`.
 pub fn same_name<'a, T: Settings>(parts: &'a [T], part: &T) -> Option<&'a T> {
     parts.iter().find(|other| !other.differs(part, "name"))
 }
 
-/// The mask that changes `before` into `after`; `None` if they are equal.
+/// Returns the update mask that changes `before` into `after`; `None` if they are equal.
 #[must_use]
 pub fn between(before: &InterfaceConfig, after: &InterfaceConfig) -> Option<FieldMask> {
     let mut paths = Vec::new();
@@ -95,10 +97,7 @@ fn between_parts<T: Settings>(
     fields.map(move |field| format!("{list}.{field}"))
 }
 
-/// Gives `config` the fields of `given` that the mask names.
-///
-/// # Errors
-/// If the mask is empty, or names an unknown field, stage or destination.
+/// Copies the fields that `mask` names from `given` into `config`.
 pub fn apply(
     mask: &FieldMask,
     given: &InterfaceConfig,
@@ -108,7 +107,8 @@ pub fn apply(
         return Err(invalid("no path; name at least one field"));
     }
     let paths: BTreeSet<_> = mask.paths.iter().map(String::as_str).collect();
-    // Whole lists and their members come before the members' settings.
+    // Apply whole fields and list membership (`stages.name`, `destinations.name`) first, and then the settings of the
+    // individual stages and destinations.
     let (first, rest): (Vec<_>, Vec<_>) = paths
         .iter()
         .copied()
@@ -124,7 +124,8 @@ pub fn apply(
             _ => config.copy(given, known::<InterfaceConfig>(path, path)?),
         }
     }
-    // One that becomes the first has no stage to be chained to.
+    // A stage that becomes the first has no previous stage to be chained to, so it must not keep its old `chained`
+    // value.
     if paths.contains("stages.name")
         && let (Some(first), Some(given)) = (config.stages.first_mut(), given.stages.first())
     {
@@ -140,7 +141,7 @@ fn apply_to_parts<T: Settings>(
     parts: &mut Vec<T>,
 ) -> Result<(), Failure> {
     if given.len() > STAGES_MAX {
-        // Validation refuses so long a list. Searching it would take quadratic time.
+        // Validation will refuse a list this long, and matching its items by name would take quadratic time.
         given.clone_into(parts);
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Checks the requests that move an interface between Ordo and another system, and converts their results.
+//! Validates the requests that migrate an interface between Ordo and another system, and converts their results.
 
 use crate::limits::{
     FIRST_SEQUENCE_MAX, HOLD_REASON_BYTES_MAX, OWNERSHIP_IDS_MAX, OWNERSHIP_INTERFACES_MAX,
@@ -8,23 +8,24 @@ use crate::status::Failure;
 use crate::v1::{self, Reason};
 use ordo_core::{Digest, InterfaceId, InterfaceStart, MessageId, OperatorHold, Sequence, Turn};
 
-/// A checked question about one interface.
+/// The validated part of a `GetOwnership` request that concerns one interface.
 #[derive(Clone, Debug)]
 pub struct OwnershipQuery {
-    /// The interface's name, which need not be a valid one.
+    /// The interface's name. Only its length has been checked.
     pub interface: String,
-    /// The messages that it may have accepted.
+    /// The ids of the messages that the interface may have accepted.
     pub message_ids: Vec<MessageId>,
-    /// The digest of each, or none.
+    /// The digest of each message in `message_ids`, or empty if the caller gave no digests.
     pub digests: Vec<Digest>,
-    /// True if stored ids count with any contents.
+    /// True if an id in the state store counts as known whatever the message's contents were.
     pub any_contents: bool,
 }
 
-/// Checks how a new interface is to start.
+/// Validates the starting state of a new interface: its first sequence and its holds.
 ///
 /// # Errors
-/// If its first sequence is too high.
+/// If the first sequence is too high or is given together with `first_sequence_pending`, or if `held_like` is not a
+/// UUID.
 pub fn start_of(request: &v1::CreateInterfaceRequest) -> Result<InterfaceStart, Failure> {
     if request.first_sequence_pending && request.first_sequence != 0 {
         let text = format!(
@@ -43,10 +44,10 @@ pub fn start_of(request: &v1::CreateInterfaceRequest) -> Result<InterfaceStart, 
     })
 }
 
-/// Checks the sequence of an interface's first message.
+/// Validates the sequence of an interface's first message.
 ///
 /// # Errors
-/// If it is 0 or too high.
+/// If the sequence is 0 or too high.
 pub fn first_sequence_of(given: u64) -> Result<Sequence, Failure> {
     if (1..=FIRST_SEQUENCE_MAX).contains(&given) {
         return Ok(Sequence(given));
@@ -55,19 +56,20 @@ pub fn first_sequence_of(given: u64) -> Result<Sequence, Failure> {
     Err(Failure::field("first_sequence", text))
 }
 
-/// Checks the reason of an operator hold.
+/// Validates the reason given for an operator hold.
 ///
 /// # Errors
-/// If it is too long.
+/// If the reason is too long.
 pub fn hold_reason_of(reason: String) -> Result<String, Failure> {
     check_bytes("reason", &reason, HOLD_REASON_BYTES_MAX)?;
     Ok(reason)
 }
 
-/// Reads the turn at which an operator hold is to end.
+/// Reads the turn that a destination must have for its operator hold to be ended; `None` if the request is
+/// unconditional.
 ///
 /// # Errors
-/// If there is a turn without a destination.
+/// If the request has a turn but no destination.
 pub fn hold_turn_of(request: &v1::EndDeliveryHoldRequest) -> Result<Option<Turn>, Failure> {
     match request.turn {
         0 => Ok(None),
@@ -79,7 +81,7 @@ pub fn hold_turn_of(request: &v1::EndDeliveryHoldRequest) -> Result<Option<Turn>
     }
 }
 
-/// Converts an operator hold to the protocol.
+/// Converts an operator hold to protobuf.
 #[must_use]
 pub fn operator_hold_to_proto(hold: &OperatorHold) -> v1::OperatorHold {
     v1::OperatorHold {
@@ -113,10 +115,10 @@ fn digests_of(query: &v1::OwnershipQuery) -> Result<Vec<Digest>, Failure> {
     digests.collect()
 }
 
-/// Checks the questions of a `GetOwnership` call.
+/// Validates the per-interface queries of a `GetOwnership` call.
 ///
 /// # Errors
-/// If there are too many, a name is longer than any name may be, or an id is not a UUID.
+/// If there are too many interfaces or ids, a name is too long, an id is not a UUID, or the digests are invalid.
 pub fn ownership_queries_of(
     request: v1::GetOwnershipRequest,
 ) -> Result<Vec<OwnershipQuery>, Failure> {

@@ -3,10 +3,11 @@
 use crate::v1::{Order, OrderItem};
 use prost::Message;
 
-/// The items of a payload, if it is the encoding of an order.
+/// Returns the items of a payload that encodes a multipart order; `None` for any other payload.
 #[must_use]
 pub fn items_in(payload: &[u8]) -> Option<Vec<OrderItem>> {
     let order = Order::decode(payload).ok()?;
-    // The decoder passes over unknown fields, so it takes many other payloads for an order without items.
+    // The decoder skips unknown fields, so many other payloads decode as an order without items. Comparing lengths
+    // rules those out.
     (order.encoded_len() == payload.len()).then_some(order.items)
 }

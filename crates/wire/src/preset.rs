@@ -1,4 +1,4 @@
-//! The safe preset. Clients expand it, so a node only ever sees ordinary settings.
+//! The `--safe` preset of interface settings. Clients expand the preset, so a node only ever sees ordinary settings.
 
 use crate::v1::{DestinationConfig, FailureAction, FailurePolicy, InterfaceConfig};
 use ordo_core::limits::BREAKER_FAILURES_DEFAULT;
@@ -7,7 +7,7 @@ const KEEP_HOURS: u32 = 7 * 24;
 
 impl InterfaceConfig {
     /// Adds the settings of `ordo interface create --safe`: the circuit breaker, key holds in stages and at every
-    /// destination, and payloads and originals kept for seven days. They need feature level 8.
+    /// destination, and payloads and originals kept for seven days. These settings need feature level 8.
     ///
     /// Longer retentions, policies that hold or halt, and optional fields that are set stay as they are. Set the
     /// destinations and `on_failure` before this call, and override other fields after it.
@@ -15,7 +15,8 @@ impl InterfaceConfig {
     pub fn safe(mut self) -> Self {
         self.breaker_failures
             .get_or_insert(BREAKER_FAILURES_DEFAULT);
-        // For a message with a key, `hold_key` would take the place of a policy that holds or halts.
+        // Set `hold_key` only if failures are skipped: for a message with a key, it would override a policy that holds
+        // or halts.
         let action = self.on_failure.unwrap_or_default().action();
         self.hold_key |= matches!(action, FailureAction::Unspecified | FailureAction::Skip);
         self.hold_keys_at_destinations();
@@ -25,7 +26,8 @@ impl InterfaceConfig {
         self
     }
 
-    /// Selects `hold key` for the destinations that name no policy, including the default destination.
+    /// Sets the failure policy `hold key` on every destination that has no policy. Adds the default destination if
+    /// there is none.
     pub fn hold_keys_at_destinations(&mut self) {
         if self.destinations.is_empty() {
             self.destinations.push(DestinationConfig {

@@ -1,5 +1,5 @@
-//! Checks client requests against the limits and the interface's configuration, and converts them to commands. A
-//! refusal names the field, its value and what is allowed, never a payload, and has a limited length.
+//! Validates client requests against the limits and the interface's configuration, and converts them to commands. An
+//! error names the field, the value and what is allowed. It never contains a payload, and has a bounded length.
 
 use crate::convert::{digest, header_from_proto};
 use crate::status::Failure;
@@ -18,20 +18,20 @@ use std::mem::take;
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
-/// Most stages that a worker may name.
+/// Maximum number of stages to which a worker may subscribe in its hello.
 const HELLO_STAGES_MAX: usize = 32 * STAGES_MAX;
 
-/// A checked message, ready to be proposed.
+/// A validated message from a producer, ready to be proposed.
 pub struct CheckedIngest {
     /// The command to propose.
     pub ingest: Ingest,
-    /// Set if the message is too large: it is accepted only if its id is known already.
+    /// The failure to return if the message is too large. Such a message is accepted only as a duplicate of a known id.
     pub too_large: Option<Box<Failure>>,
-    /// True if it exceeds a limit of the state machine itself: then it is not accepted even if its id is known.
+    /// True if the message exceeds a hard limit of the state machine, and so is refused even if its id is known.
     pub impossible: bool,
 }
 
-/// A checked subscription of a consumer.
+/// A consumer's validated subscription to one destination.
 pub struct Subscription {
     /// The interface's name.
     pub interface: String,
@@ -39,18 +39,18 @@ pub struct Subscription {
     pub destination: String,
     /// The consumer's id.
     pub consumer: ConsumerId,
-    /// Its name, for people.
+    /// The consumer's human-readable name.
     pub name: String,
-    /// The last position that its receiver has stored.
+    /// The last position that the consumer's receiver has stored, if the consumer presents one.
     pub position: Option<(InterfaceId, Incarnation, Sequence)>,
-    /// Its name for its receiver; may be empty.
+    /// The consumer's name for its receiver; may be empty.
     pub receiver: String,
 }
 
 /// Reads a UUID from 16 bytes.
 ///
 /// # Errors
-/// If there are more or fewer bytes.
+/// If the length is not 16. The error names `field`.
 pub fn uuid_of(field: &str, bytes: &[u8]) -> Result<Uuid, Failure> {
     Uuid::from_slice(bytes).map_err(|_| {
         Failure::field(
@@ -60,23 +60,25 @@ pub fn uuid_of(field: &str, bytes: &[u8]) -> Result<Uuid, Failure> {
     })
 }
 
-/// Quotes a client's name in a text. Longer than a name may be, it is cut, since texts are copied and logged.
+/// Quotes a client-supplied name for an error message. The name is truncated to the maximum name length, since error
+/// messages are copied and logged.
 #[must_use]
 pub fn quoted(name: &str) -> String {
     let end = name.floor_char_boundary(NAME_BYTES_MAX);
     format!("{:?}", &name[..end])
 }
 
-/// Says that no interface has a prefix.
+/// Returns the error text for a prefix that matches no interface.
 #[must_use]
 pub fn no_such_prefix(prefix: &str) -> String {
     format!("no interface name starts with {prefix:?}")
 }
 
-/// Checks the name of a worker, consumer or producer, or one that is only looked up.
+/// Checks the length of a name that need not follow the naming rules: that of a worker, consumer or producer, or a name
+/// that is only looked up.
 ///
 /// # Errors
-/// If it is longer than any name may be.
+/// If the name is longer than `NAME_BYTES_MAX`.
 pub fn name_of(field: &str, name: String) -> Result<String, Failure> {
     if name.len() <= NAME_BYTES_MAX {
         return Ok(name);
@@ -90,7 +92,7 @@ pub fn name_of(field: &str, name: String) -> Result<String, Failure> {
     ))
 }
 
-/// Checks the reason given by a worker or a consumer.
+/// Checks the length of the reason given by a worker or a consumer.
 fn reason_of(reason: String) -> Result<String, Failure> {
     check_bytes("reason", &reason, REASON_BYTES_MAX)?;
     Ok(reason)
@@ -99,7 +101,7 @@ fn reason_of(reason: String) -> Result<String, Failure> {
 /// Checks the length of a text.
 ///
 /// # Errors
-/// If it has more than `bytes_max` bytes; names the `field`.
+/// If `value` has more than `bytes_max` bytes. The error names `field`.
 pub fn check_bytes(field: &str, value: &str, bytes_max: usize) -> Result<(), Failure> {
     if value.len() <= bytes_max {
         return Ok(());
@@ -111,7 +113,7 @@ pub fn check_bytes(field: &str, value: &str, bytes_max: usize) -> Result<(), Fai
     Err(Failure::new(Reason::TooLarge, text))
 }
 
-/// The destination's name; an empty one means `default`.
+/// Returns the destination's name, or `default` if the name is empty.
 #[must_use]
 pub fn destination_or_default(name: &str) -> &str {
     match name {
@@ -123,7 +125,7 @@ pub fn destination_or_default(name: &str) -> &str {
 /// Checks the headers of a message.
 ///
 /// # Errors
-/// If there are too many, or one has no name.
+/// If the headers are too many or too large, or a header has no name.
 pub fn check_headers(headers: &[v1::Header]) -> Result<(), Failure> {
     if headers.len() > HEADERS_MAX {
         let text = format!(
@@ -160,11 +162,14 @@ fn check_payload(config: &InterfaceConfig, payload: &[u8]) -> Result<(), Failure
     Err(Failure::new(Reason::TooLarge, text))
 }
 
-/// Checks a message for the interface with this id and configuration. The producer's name is empty if it does not
-/// number its messages; its session is 0 if it names none. The payload and the headers are taken out of `message`.
+/// Validates a producer's message against the interface's configuration, and builds the `Ingest` command. Moves the
+/// payload and the headers out of `message`.
+///
+/// `producer` is empty if the producer does not number its messages. `session` is 0 if the producer names no session,
+/// and `received` is the sequence in the latest response that the session has received.
 ///
 /// # Errors
-/// If the message has no valid id: then it can't use up a producer's number either.
+/// If the message's id, digest or numbering is invalid. Such a message cannot use up a producer sequence number either.
 pub fn ingest_of(
     level: ordo_core::FeatureLevel,
     interface: InterfaceId,
@@ -214,10 +219,10 @@ pub fn ingest_of(
     })
 }
 
-/// Reads the key that messages of one patient or order share; empty for none.
+/// Validates a message key. An empty key means no key.
 ///
 /// # Errors
-/// If it is too long.
+/// If the key is too long.
 pub fn message_key_of(key: &[u8]) -> Result<Option<MessageKey>, Failure> {
     match MessageKey::new(key) {
         None if !key.is_empty() => {
@@ -231,10 +236,10 @@ pub fn message_key_of(key: &[u8]) -> Result<Option<MessageKey>, Failure> {
     }
 }
 
-/// Checks the key of an order's item.
+/// Validates the key of an item of a multipart order.
 ///
 /// # Errors
-/// If it is empty or too long.
+/// If the key is empty or too long.
 pub fn item_key_of(key: String) -> Result<String, Failure> {
     if key.is_empty() {
         Err(Failure::field("items.key", "items.key is empty"))
@@ -243,10 +248,10 @@ pub fn item_key_of(key: String) -> Result<String, Failure> {
     }
 }
 
-/// Checks the new contents of a message on an interface with this configuration.
+/// Validates an operator's new contents for a message against the interface's configuration.
 ///
 /// # Errors
-/// If they are larger than the interface allows.
+/// If the payload is larger than the interface allows, or the headers are invalid.
 pub fn edit_of(config: &InterfaceConfig, edit: v1::MessageEdit) -> Result<Edit, Failure> {
     check_payload(config, &edit.payload)?;
     check_headers(&edit.headers)?;
@@ -257,10 +262,10 @@ pub fn edit_of(config: &InterfaceConfig, edit: v1::MessageEdit) -> Result<Edit, 
     })
 }
 
-/// Reads a receiver's reply.
+/// Validates and converts a receiver's reply.
 ///
 /// # Errors
-/// If its code or its body is too long.
+/// If the reply's code or body is too long.
 pub fn reply_of(reply: v1::ReceiverReply) -> Result<Box<ordo_core::ReceiverReply>, Failure> {
     use ordo_core::limits::{NOTE_CODE_BYTES_MAX, REPLY_BYTES_MAX};
     check_bytes("reply.code", &reply.code, NOTE_CODE_BYTES_MAX)?;
@@ -307,10 +312,10 @@ fn identity_of(producer: &str, message: &v1::IngestMessage) -> Result<Uuid, Fail
     }
 }
 
-/// Checks the stages that a worker names.
+/// Validates the stage names in a worker's hello.
 ///
 /// # Errors
-/// If there are none or too many, or one is longer than any name may be.
+/// If there are no stages or too many, or a name is too long.
 pub fn stages_of(stages: Vec<String>) -> Result<Vec<String>, Failure> {
     if stages.is_empty() || stages.len() > HELLO_STAGES_MAX {
         let text = format!(
@@ -325,12 +330,14 @@ pub fn stages_of(stages: Vec<String>) -> Result<Vec<String>, Failure> {
         .collect()
 }
 
-/// Checks a worker's report on a message of the interface with this name, id and configuration. `jitter` is drawn only
-/// if it is needed. The chain is cut before its first outcome that is invalid or can't be the message's next step: that
-/// stage is then assigned by itself, and its report gets the refusal. The outcomes are taken out of `report`.
+/// Validates a worker's report against the interface's configuration, and builds the `Report` command. Moves the
+/// outcomes out of `report`. `jitter` is called only for a retry.
+///
+/// The chain is truncated before the first outcome that is invalid or cannot be the message's next step. That stage is
+/// then assigned on its own, so that the worker gets the refusal for the separate report.
 ///
 /// # Errors
-/// If it names something that the interface does not have, or is too large.
+/// If the report names a stage or destination that the interface does not have, or is too large.
 pub fn report_of(
     (interface, name): (InterfaceId, &str),
     config: &InterfaceConfig,
@@ -359,8 +366,8 @@ pub fn report_of(
     })
 }
 
-/// Ends a chain where a current library would have. Its outcomes are dropped from the end only, because apply may stop
-/// after any of them and then needs that stage's payload.
+/// Truncates a chain once its payloads exceed `CHAIN_BYTES_TARGET`, where a current client library would have stopped.
+/// Outcomes are dropped only from the end, because apply may stop after any stage and then needs that stage's payload.
 fn cut_large_chain(report: &mut v1::WorkReport) {
     let mut bytes = match &report.outcome {
         Some(work_report::Outcome::Complete(complete)) => {
@@ -377,7 +384,7 @@ fn cut_large_chain(report: &mut v1::WorkReport) {
     });
 }
 
-/// The valid beginning of a chain that follows the completed `stage`.
+/// Converts the longest valid prefix of the chained outcomes that follow the completed `stage`.
 fn chain_of(
     name: &str,
     config: &InterfaceConfig,
@@ -387,7 +394,7 @@ fn chain_of(
 ) -> Vec<ChainedOutcome> {
     let mut chain = Vec::with_capacity(reported.len().min(config.stages.len()));
     for next in reported.into_iter().take(STAGES_MAX) {
-        // After a live change, only apply knows which stage follows.
+        // After the stages were changed on a live interface, only apply knows which stage comes next for a message.
         let may_follow = |number| number == stage.next() || !config.numbered_stages.is_empty();
         let Some((number, _)) = config.all_stages().find(|(number, stage)| {
             may_follow(*number) && stage.chained && stage.name == next.stage
@@ -497,10 +504,10 @@ fn complete_of(
     })
 }
 
-/// Checks a consumer's subscription.
+/// Validates a consumer's subscription.
 ///
 /// # Errors
-/// If an id is invalid, or a name is longer than any name may be.
+/// If an id is invalid, or a name is too long.
 pub fn subscription_of(subscribe: v1::Subscribe) -> Result<Subscription, Failure> {
     let consumer = ConsumerId(uuid_of("consumer_id", &subscribe.consumer_id)?);
     let interface = name_of("interface", subscribe.interface)?;
@@ -517,10 +524,10 @@ pub fn subscription_of(subscribe: v1::Subscribe) -> Result<Subscription, Failure
     })
 }
 
-/// Checks a receiver's position.
+/// Validates and converts a receiver's position.
 ///
 /// # Errors
-/// If its interface id is no UUID.
+/// If the interface id is not a UUID.
 pub fn position_of(
     position: &v1::Position,
 ) -> Result<(InterfaceId, Incarnation, Sequence), Failure> {
@@ -532,7 +539,7 @@ pub fn position_of(
     ))
 }
 
-/// Checks a consumer's answer.
+/// Validates and converts a consumer's answer.
 ///
 /// # Errors
 /// If the answer is empty, asks for too long a pause, or gives too long a reason.
@@ -586,10 +593,10 @@ fn pause_of(after_ms: u64) -> Result<u64, Failure> {
     ))
 }
 
-/// Reads a sequence.
+/// Validates a sequence from a request.
 ///
 /// # Errors
-/// When it is 0.
+/// If the sequence is 0. The error names `field`.
 pub fn sequence_of(field: &str, given: u64) -> Result<Sequence, Failure> {
     match given {
         0 => {
@@ -600,10 +607,10 @@ pub fn sequence_of(field: &str, given: u64) -> Result<Sequence, Failure> {
     }
 }
 
-/// Refuses a feature if the cluster's `level` is below the one that it needs.
+/// Checks that the cluster's feature level allows `feature`.
 ///
 /// # Errors
-/// When it is.
+/// If `level` is below `needed`.
 pub fn check_level(
     level: FeatureLevel,
     needed: FeatureLevel,

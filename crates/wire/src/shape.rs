@@ -1,26 +1,29 @@
-//! Scans an encoded request for its repeated fields, to estimate its decoded size without decoding it: two bytes of
-//! protobuf can become a struct of a hundred. The caller sets the weights and limits.
+//! Estimates the decoded size of a request without decoding it, by scanning the encoded bytes for repeated fields. Two
+//! bytes of protobuf can decode to a struct of a hundred, so a limit on the encoded size is not enough. The caller sets
+//! the weights and limits.
 
 use crate::tags::v1 as tags;
 use std::ops::Range;
 
-/// Headers decoded of one message: one more than it may have, so that this message alone is refused for them.
+/// Maximum number of headers decoded per ingested message. This is one more than is allowed, so that validation refuses
+/// just that message and not the whole frame.
 const HEADERS_DECODED: u32 = crate::request::HEADERS_MAX as u32 + 1;
-/// The key of an `IngestMessage`'s headers, and below it one of the same wire type for a field that does not exist.
-/// Excess headers get the latter, so that the decoder skips them in place.
+/// The field key of `IngestMessage.headers`. `UNKNOWN_KEY` has the same wire type but an unused field number. The keys
+/// of excess headers are overwritten with `UNKNOWN_KEY`, so that the decoder skips them.
 const HEADERS_KEY: u8 = (tags::ingest_message::HEADERS << 3 | 2) as u8;
 const UNKNOWN_KEY: u8 = (UNKNOWN_TAG << 3 | 2) as u8;
-/// The highest field number whose key is one byte.
+/// The highest field number whose key fits into one byte. `IngestMessage` does not use it.
 const UNKNOWN_TAG: u32 = 15;
 const _: () = assert!(
     tags::ingest_message::HIGHEST_TAG < UNKNOWN_TAG,
     "IngestMessage must leave a one-byte key unused"
 );
 
-/// Repeated fields of a message: number, kind of element, and the element's own repeated fields.
+/// Describes the repeated fields of a protobuf message type. Each entry of `parts` is (field number, kind of element,
+/// shape of the element).
 pub struct Shape {
     parts: &'static [(u32, Part, &'static Shape)],
-    /// True for a message type of whose headers only [`HEADERS_DECODED`] are decoded.
+    /// True if only the first [`HEADERS_DECODED`] headers of such a message are decoded.
     caps_headers: bool,
 }
 
@@ -33,22 +36,23 @@ impl Shape {
     }
 }
 
-/// Kind of an element, which decides its weight.
+/// The kind of a field's element, which determines how much it adds to the estimated decoded size.
 #[derive(Clone, Copy)]
 enum Part {
     Item,
     Lease,
     Header,
-    /// A field that is not repeated, but contains repeated fields. It weighs 1.
+    /// A field that is not repeated, but contains repeated fields. Its weight is 1.
     Nested,
-    /// The same within an element whose own weight includes it.
+    /// A non-repeated field that contains repeated fields, and whose own size is already part of the parent's weight.
+    /// Its weight is 0.
     Included,
 }
 
-/// Has no repeated field worth counting, since the message is small.
+/// The shape of a small message that has no repeated field worth counting.
 pub const FLAT: Shape = Shape::of(&[]);
 
-/// `IngestRequest`: batches, of messages, of headers.
+/// The shape of `IngestRequest`: batches, which contain messages, which contain headers.
 pub const INGEST: Shape = Shape::of(&[(tags::ingest_request::BATCHES, Part::Item, &BATCH)]);
 const BATCH: Shape = Shape::of(&[(tags::ingest_batch::MESSAGES, Part::Item, &MESSAGE)]);
 const MESSAGE: Shape = Shape {
@@ -56,7 +60,7 @@ const MESSAGE: Shape = Shape {
     caps_headers: true,
 };
 
-/// `WorkRequest`: the hello's stages and holds, reports, extends.
+/// The shape of `WorkRequest`: the stages and held assignments in the hello, the reports, and the lease extensions.
 pub const WORK: Shape = Shape::of(&[
     (tags::work_request::HELLO, Part::Nested, &HELLO),
     (tags::work_request::REPORTS, Part::Item, &REPORT),
@@ -80,7 +84,7 @@ const COMPLETE: Shape = Shape::of(&[
     (tags::work_complete::DESTINATIONS, Part::Header, &FLAT),
 ]);
 
-/// `DeliverRequest`: subscriptions, answers, reports and yields.
+/// The shape of `DeliverRequest`: subscriptions, answers, reports and yields.
 pub const DELIVER: Shape = Shape::of(&[
     (tags::deliver_request::SUBSCRIBE, Part::Item, &FLAT),
     (tags::deliver_request::ANSWERS, Part::Item, &FLAT),
@@ -88,15 +92,15 @@ pub const DELIVER: Shape = Shape::of(&[
     (tags::deliver_request::YIELDS, Part::Item, &FLAT),
 ]);
 
-/// `ResolveMessageRequest`: the headers of an edit.
+/// The shape of `ResolveMessageRequest`, which counts the headers of an edit.
 pub const RESOLVE_MESSAGE: Shape =
     Shape::of(&[(tags::resolve_message_request::EDIT, Part::Nested, &EDIT)]);
-/// `ResolveKeyRequest`: the headers of an edit.
+/// The shape of `ResolveKeyRequest`, which counts the headers of an edit.
 pub const RESOLVE_KEY: Shape = Shape::of(&[(tags::resolve_key_request::EDIT, Part::Nested, &EDIT)]);
-/// `RedriveDeadLetterRequest`: the headers of an edit.
+/// The shape of `RedriveDeadLetterRequest`, which counts the headers of an edit.
 pub const REDRIVE: Shape =
     Shape::of(&[(tags::redrive_dead_letter_request::EDIT, Part::Nested, &EDIT)]);
-/// `RepairMessagesRequest`: its destinations, and the headers of an edit.
+/// The shape of `RepairMessagesRequest`, which counts the destinations and the headers of an edit.
 pub const REPAIR: Shape = Shape::of(&[
     (
         tags::repair_messages_request::DESTINATIONS,
@@ -107,7 +111,7 @@ pub const REPAIR: Shape = Shape::of(&[
 ]);
 const EDIT: Shape = Shape::of(&[(tags::message_edit::HEADERS, Part::Header, &FLAT)]);
 
-/// `ChangeInterfacesRequest`: its changes, and the lists in their configurations.
+/// The shape of `ChangeInterfacesRequest`, which counts the changes and the lists in their configurations.
 pub const CHANGE_INTERFACES: Shape = Shape::of(&[(
     tags::change_interfaces_request::CHANGES,
     Part::Item,
@@ -134,7 +138,7 @@ const UPDATE: Shape = Shape::of(&[
         &MASK,
     ),
 ]);
-/// `google.protobuf.FieldMask`: its paths.
+/// The shape of `google.protobuf.FieldMask`, whose field 1 is the list of paths.
 const MASK: Shape = Shape::of(&[(1, Part::Header, &FLAT)]);
 const CONFIG: Shape = Shape::of(&[
     (tags::interface_config::STAGES, Part::Lease, &FLAT),
@@ -144,21 +148,22 @@ const CONFIG: Shape = Shape::of(&[
 ]);
 const KEPT: Shape = Shape::of(&[(tags::kept_headers::NAMES, Part::Header, &FLAT)]);
 
-/// `AddItemsRequest`: its items.
+/// The shape of `AddItemsRequest`, which counts the items.
 pub const ADD_ITEMS: Shape = Shape::of(&[(tags::add_items_request::ITEMS, Part::Item, &FLAT)]);
 
-/// The weight of each kind of element, and the limits of one request.
+/// The weight (estimated decoded size) of each kind of element, and the limits for one request.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Weight of a batch, a message, a report, a subscription, an answer or an order item.
+    /// Weight (estimated decoded size) of a batch, a message, a report, a subscription, an answer or an order item.
     pub item_weight: u32,
-    /// Weight of a lease, or of a stage name in a hello.
+    /// Weight of a lease, of a stage name in a hello, or of a stage or destination in a configuration.
     pub lease_weight: u32,
     /// Weight of a header, a destination name or a chained outcome.
     pub header_weight: u32,
-    /// Highest total weight.
+    /// Maximum total weight of one request.
     pub weight_max: u32,
-    /// Most excess headers, which are scanned and not decoded.
+    /// Maximum number of excess headers in one request. Excess headers are those beyond a message's limit, which are
+    /// scanned but not decoded.
     pub excess_headers_max: u32,
 }
 
@@ -177,17 +182,17 @@ impl Limits {
 /// Why a request must not be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ScanError {
-    /// It exceeds one of the [`Limits`].
+    /// The request exceeds one of the [`DecodeLimits`].
     TooLarge,
-    /// It is not valid protobuf.
+    /// The request is not valid protobuf.
     Malformed,
 }
 
-/// Checks a request against `limits`. Returns true if it has excess headers: those weigh nothing and must not be
-/// decoded, see [`void_excess`].
+/// Checks an encoded request against `limits`. Returns true if the request has excess headers. Those add no weight, so
+/// the caller must hide them from the decoder with [`hide_excess_headers`].
 ///
 /// # Errors
-/// If it weighs too much or is malformed.
+/// If the request exceeds the limits or is malformed.
 pub fn check(message: &[u8], shape: &Shape, limits: &Limits) -> Result<bool, ScanError> {
     if shape.parts.is_empty() {
         return Ok(false);
@@ -200,13 +205,14 @@ pub fn check(message: &[u8], shape: &Shape, limits: &Limits) -> Result<bool, Sca
     Ok(left.excess < limits.excess_headers_max)
 }
 
-/// Budget that a frame has left.
+/// The budget that remains while a frame is scanned: weight, and number of excess headers.
 struct Left {
     decoded_bytes: u32,
     excess: u32,
 }
 
-/// Turns a frame's excess headers into unknown fields. The frame has passed [`check`].
+/// Rewrites the excess headers of an ingest frame in place as unknown fields, which the decoder skips. The frame must
+/// have passed [`check`].
 pub fn void_excess(frame: &mut [u8]) {
     each_field(frame, tags::ingest_request::BATCHES, &mut |batch| {
         each_field(batch, tags::ingest_batch::MESSAGES, &mut |message| {
@@ -223,7 +229,7 @@ pub fn void_excess(frame: &mut [u8]) {
     });
 }
 
-/// Calls `each` with the content of every length-delimited field of that number.
+/// Calls `each` with the content of every length-delimited field that has the field number `number`.
 fn each_field(bytes: &mut [u8], number: u32, each: &mut dyn FnMut(&mut [u8])) {
     walk(bytes, &mut |bytes, at, content| {
         let mut from = &bytes[at..];
@@ -233,10 +239,11 @@ fn each_field(bytes: &mut [u8], number: u32, each: &mut dyn FnMut(&mut [u8])) {
     });
 }
 
-/// Visitor of a field: gets its message's bytes, the position of its key, and the range of its content.
+/// A callback for each field. The arguments are the enclosing message's bytes, the offset of the field's key, and the
+/// range of the field's content.
 type Each<'a> = dyn FnMut(&mut [u8], usize, Range<usize>) + 'a;
 
-/// Visits every field, up to the first malformed one.
+/// Visits every field of an encoded message, stopping at the first malformed field.
 fn walk(bytes: &mut [u8], each: &mut Each<'_>) {
     let mut at = 0;
     while at < bytes.len() {
@@ -253,7 +260,8 @@ fn walk(bytes: &mut [u8], each: &mut Each<'_>) {
     }
 }
 
-/// Reads a field's key, and its length where it has one; gives the length of what follows.
+/// Consumes a field's key and any length prefix, and returns the length of the content that follows. A varint field is
+/// consumed entirely, so its length is 0.
 fn length_of(bytes: &mut &[u8]) -> Result<usize, ScanError> {
     let length = match varint(bytes)? & 7 {
         0 => {
@@ -286,7 +294,7 @@ fn estimate(
             1 => 8,
             2 => varint(&mut bytes)?,
             5 => 4,
-            // Groups are no part of this protocol.
+            // Ordo's protocol does not use protobuf groups, and any other wire type is invalid.
             _ => return Err(ScanError::Malformed),
         };
         let skip = usize::try_from(skip).map_err(|_| ScanError::Malformed)?;
@@ -297,8 +305,8 @@ fn estimate(
             .iter()
             .find(|(number, ..)| u64::from(*number) == key >> 3);
         if let Some((_, part, inner)) = known {
-            // A key in another than the usual encoding can't be turned into an unknown one in place, so such headers
-            // weigh.
+            // Only a header key in the canonical one-byte encoding can be overwritten in place. A header with any other
+            // key encoding is decoded, and so counts toward the weight.
             if shape.caps_headers && first == HEADERS_KEY {
                 headers += 1;
                 if headers > HEADERS_DECODED {

@@ -7,17 +7,19 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// The beginning of the text with which a promotion is refused while it waits for the state hashes.
+/// The prefix of the error text with which a learner's promotion is refused while the nodes' state hashes are still
+/// being computed.
 pub const STATE_NOT_COMPARED: &str = "the states are not compared yet";
 
-/// The domain of every `google.rpc.ErrorInfo`.
+/// The `domain` of every `google.rpc.ErrorInfo` that Ordo creates.
 pub const DOMAIN: &str = "ordo";
 /// The metadata key of `google.rpc.ErrorInfo` for the leader's public address, if it is known.
 pub const LEADER: &str = "leader";
-/// The metadata of a call in which a client names the address of a leader that it was sent to and did not reach.
+/// The gRPC metadata key with which a client reports the address of a leader that it was redirected to and could not
+/// reach.
 pub const UNREACHABLE_LEADER: &str = "ordo-unreachable-leader";
 
-/// The protocol's reason for a refusal of the state machine.
+/// Maps a refusal by the state machine to the protocol's `Reason`.
 #[must_use]
 pub const fn reason_of(refusal: &Refusal) -> Reason {
     match refusal {
@@ -96,7 +98,7 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
     }
 }
 
-/// The gRPC status code for a reason that fails a whole call.
+/// Returns the gRPC status code for a call that fails with this reason.
 #[must_use]
 pub const fn code_of(reason: Reason) -> Code {
     match reason {
@@ -159,18 +161,18 @@ pub const fn code_of(reason: Reason) -> Code {
     }
 }
 
-/// A failed call, with everything that a program needs to know about it.
+/// The structured error of a failed call, which converts to and from a gRPC status.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The reason.
+    /// The machine-readable reason.
     pub reason: Reason,
-    /// Explanation for people; never contains payload.
+    /// A human-readable explanation. Never contains a payload.
     pub text: String,
-    /// The invalid field, by its name in the protocol.
+    /// The name of the invalid request field, if the failure is about one.
     pub field: Option<String>,
-    /// Time after which a new attempt makes sense.
+    /// How long the client should wait before retrying.
     pub retry_after: Option<Duration>,
-    /// The leader's public address.
+    /// The leader's public address, if the client should retry there.
     pub leader: Option<String>,
 }
 
@@ -196,7 +198,7 @@ impl Failure {
         }
     }
 
-    /// Creates the failure of a node that does not lead, with the leader's public address if it is known.
+    /// Creates the failure returned by a node that is not the leader, with the leader's public address if it is known.
     #[must_use]
     pub fn not_leader(leader: Option<String>) -> Self {
         let text = match &leader {
@@ -209,7 +211,7 @@ impl Failure {
         }
     }
 
-    /// Adds the time after which to try again.
+    /// Sets how long the client should wait before retrying.
     #[must_use]
     pub fn retry_after(self, delay: Duration) -> Self {
         Self {
@@ -236,7 +238,7 @@ impl Failure {
         Status::with_error_details(code_of(self.reason), &self.text, details)
     }
 
-    /// Converts a gRPC status back. A status that Ordo did not create has the reason `Unspecified`.
+    /// Converts a gRPC status to a failure. A status that Ordo did not create gets the reason `Unspecified`.
     #[must_use]
     pub fn from_status(status: &Status) -> Self {
         let details = status.get_error_details();
@@ -278,7 +280,7 @@ impl From<Failure> for Status {
     }
 }
 
-/// The failure of a change whose reply is of another kind than its command.
+/// Builds the failure for a state machine reply whose kind does not match the command that was proposed.
 #[must_use]
 pub fn unexpected(reply: &ordo_core::Reply) -> Failure {
     Failure::new(

@@ -1,16 +1,16 @@
 //! Field numbers for the code that reads or writes protobuf without the generated types.
 //!
-//! `build.rs` generates them from the descriptors: one module per message, with one constant per field and
+//! `build.rs` generates the constants from the descriptors: one module per message, with one constant per field and
 //! `HIGHEST_TAG`. For example, `v1::work_assignment::LEASE_MS` is the number of `WorkAssignment.lease_ms`.
 
 #![allow(dead_code, reason = "generated for every message; only some are used")]
 
-/// The messages of `ordo.v1`.
+/// Field numbers of the messages in `ordo.v1`.
 pub(crate) mod v1 {
     include!(concat!(env!("OUT_DIR"), "/tags_v1.rs"));
 }
 
-/// The messages of `ordo.internal.v1`.
+/// Field numbers of the messages in `ordo.internal.v1`.
 pub(crate) mod internal {
     include!(concat!(env!("OUT_DIR"), "/tags_internal.rs"));
 }

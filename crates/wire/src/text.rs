@@ -1,4 +1,5 @@
-//! Text files as editors save them: with a byte order mark, in UTF-16, with any kind of line ending.
+//! Reads text files however an editor saved them: with or without a byte order mark, in UTF-8 or UTF-16, and with any
+//! kind of line ending.
 
 use std::io::{self, BufRead, Cursor, Read};
 use std::ops::Range;
@@ -6,14 +7,14 @@ use std::path::Path;
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_16BE, UTF_16LE};
 
-/// Number of bytes that decide the encoding.
+/// Number of leading bytes used to detect the encoding.
 const HEAD_BYTES: usize = 4;
 const BUFFER_BYTES: usize = 8 << 10;
 
 /// Reads a file and [decodes](decode) it.
 ///
 /// # Errors
-/// Those of reading and of [`decode`]. They do not name the file.
+/// If reading or [`decode`] fails. The error does not name the file.
 pub fn read(path: &Path) -> io::Result<String> {
     decode(&std::fs::read(path)?)
 }
@@ -21,7 +22,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Decodes UTF-8 or UTF-16, with or without a byte order mark, and turns CRLF and CR into LF.
 ///
 /// # Errors
-/// `InvalidData` for any other encoding. The error names the cause and contains nothing of the text.
+/// `InvalidData` for any other encoding. The error names the cause and never quotes the text.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let mut utf8 = Vec::new();
     reader(bytes)?.read_to_end(&mut utf8)?;
@@ -36,11 +37,11 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     }
 }
 
-/// Wraps a stream so that it yields no byte order mark, and UTF-8 in place of UTF-16. Line endings, and the bytes of
-/// any single-byte or UTF-8 input, stay as they are. It waits for no more than the first line.
+/// Wraps a stream to strip any byte order mark and to transcode UTF-16 to UTF-8. Line endings, and the bytes of any
+/// single-byte or UTF-8 input, stay unchanged. Detecting the encoding never blocks for input beyond the first line.
 ///
 /// # Errors
-/// Those of the stream, and `InvalidData` for UTF-32. Reading fails with `InvalidData` at malformed UTF-16.
+/// If reading the stream fails, and `InvalidData` for UTF-32. Later reads fail with `InvalidData` on malformed UTF-16.
 pub fn reader<'a>(mut input: impl BufRead + Send + 'a) -> io::Result<Box<dyn BufRead + Send + 'a>> {
     let mut head = Vec::new();
     while head.len() < HEAD_BYTES && !head.contains(&b'\n') {
@@ -76,10 +77,11 @@ pub fn reader<'a>(mut input: impl BufRead + Send + 'a) -> io::Result<Box<dyn Buf
     })
 }
 
-/// Transcodes UTF-16. Unlike `encoding_rs_io` it fails at malformed input rather than replacing it.
+/// A reader that transcodes UTF-16 to UTF-8. Unlike `encoding_rs_io`, it fails on malformed input instead of
+/// substituting replacement characters.
 struct Utf16<R> {
     input: R,
-    /// Absent after the end of the input.
+    /// The UTF-16 decoder; `None` once the input has ended.
     decoder: Option<Decoder>,
     is_malformed: bool,
     buffer: Vec<u8>,

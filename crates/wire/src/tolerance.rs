@@ -1,8 +1,9 @@
-//! Decides which voters count, and so how many failures a cluster tolerates and which changes it survives.
+//! Decides which voters are healthy, and from that how many failures a cluster tolerates and which membership changes
+//! it survives.
 //!
-//! `ordo status`, `ordo cluster can-stop`, the console, the leader's metrics and its changes of the membership all use
-//! [`assess`]. The leader's status is enough for it, since that passes on what the other nodes report. Their own answers
-//! are newer, and add what earlier versions report only about themselves.
+//! `ordo status`, `ordo cluster can-stop`, the console, the leader's metrics and membership changes all use [`assess`].
+//! The leader's status is sufficient input, since it relays what the other nodes report. The nodes' own statuses are
+//! optional: they are more recent, and include what earlier versions report only about themselves.
 
 #[cfg(test)]
 mod tests;
@@ -11,84 +12,85 @@ use crate::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse as Status, 
 use ordo_core::FeatureLevel;
 use std::collections::BTreeMap;
 
-/// Committed entries that a node may lack, however recent they are.
+/// Maximum number of committed entries by which a healthy node may lag, however recent those entries are.
 const LAG_ENTRIES_MAX: u64 = 1_000;
-/// Milliseconds for which a node may acknowledge nothing of the leader's.
+/// Maximum time for which a healthy node may go without responding to the leader, in milliseconds.
 const SILENT_MS_MAX: u64 = 10_000;
 
-/// The nodes' own answers by their ids, or why a node has not answered, in words that follow `node N`. A node without
-/// an entry is judged by the leader's status alone.
+/// Each node's own status by node id, or the reason why the node did not answer, as a phrase that follows "node N". A
+/// node without an entry is judged by the leader's status alone.
 pub type Answers<'a> = BTreeMap<u64, Result<&'a Status, String>>;
 
-/// What a voter has to have shown since a check began. Without it, only a fault that has lasted some seconds counts.
+/// The evidence of liveness that a voter must have given since a check began. An assessment without this requirement
+/// detects only faults that have lasted for some seconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Proof {
-    /// It has stored and applied this log entry.
+    /// The voter must have stored and applied the log entry at this index.
     pub index: u64,
-    /// Its disk has completed a write, and it has responded to the other voters, at most this long ago.
+    /// The voter must have completed a disk write, and responded to the other voters, within this many milliseconds.
     pub age_ms: u64,
 }
 
-/// What is to happen to a member.
+/// A planned change to one cluster member, identified by its node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It is away for a while, as for a restart or a rebuild. The quorum keeps its size.
+    /// The member stops temporarily, as for a restart or a rebuild. The quorum size stays the same.
     Stop(u64),
-    /// It leaves the membership, or is replaced by a learner.
+    /// The member leaves the cluster, or is replaced by a learner.
     Remove(u64),
     /// A learner becomes a voter.
     Promote(u64),
 }
 
-/// Why the cluster would not go on after a [`Change`].
+/// Why a [`PlannedMemberChange`] is unsafe or cannot be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The remaining voters are no quorum, however healthy they are.
+    /// The remaining voters are too few for a quorum, even if all are healthy.
     TooFewVoters,
-    /// Too few of them are healthy.
+    /// Too few of the remaining voters are healthy.
     TooFewHealthy,
-    /// The present voters, which have to commit a change of the membership too, have no quorum.
+    /// The current voters have no quorum, and they too must commit a membership change.
     NoQuorumNow,
-    /// The learner does not store the leader's entries.
+    /// The learner to be promoted is not keeping up with the leader's log.
     LearnerBehind,
 }
 
-/// Which voters count.
+/// The result of [`assess`]: which voters are healthy, and whether a planned change is safe.
 #[derive(Clone, Debug, Default)]
 pub struct Assessment {
     /// The number of voters, healthy or not.
     pub voters: usize,
-    /// The voters that are healthy, have caught up and reach each other.
+    /// The node ids of the voters that are healthy, have caught up and can reach each other.
     pub healthy: Vec<u64>,
-    /// What is wrong with the other members, including learners.
+    /// What is wrong with each unhealthy member, including learners.
     pub flaws: Vec<Flaw>,
     /// The number of failures that the cluster is set up to tolerate.
     pub expected: usize,
-    /// Why the change must not be made; `None` if it may, or if none was given.
+    /// Why the planned change must not be made; `None` if the change is safe, or if no change was given.
     pub obstacle: Option<Obstacle>,
 }
 
-/// Why a member does not count.
+/// The reason why a member does not count as healthy.
 #[derive(Clone, Debug)]
 pub struct Flaw {
-    /// The member.
+    /// The member's node id.
     pub node_id: u64,
     /// The kind of flaw.
     pub cause: Cause,
-    /// A sentence.
+    /// A human-readable sentence that describes the flaw.
     pub text: String,
 }
 
-/// A kind of [`Flaw`].
+/// The kind of a [`MemberFlaw`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// It has not answered the caller.
+    /// The node did not answer the caller's status request.
     Absent,
-    /// It has a problem of this kind.
+    /// The node has a problem of this kind.
     Fault(Kind),
-    /// It lacks entries, or has not shown yet that it takes part.
+    /// The node lacks log entries, or has not yet shown that it takes part in replication.
     Behind,
-    /// Requests from one voter to another do not arrive.
+    /// Requests between this node and another voter do not arrive.
     Link,
 }
 
@@ -106,7 +108,7 @@ impl Assessment {
     }
 }
 
-/// Examines the members as they would be after a change, or else as they are.
+/// Assesses the health of the cluster's members as they would be after `change`, or as they are now for `None`.
 #[must_use]
 pub fn assess(
     leader: &Status,
@@ -119,8 +121,10 @@ pub fn assess(
     after
 }
 
+/// Returns why `change` must not be made, if there is a reason.
+///
 /// A change needs a healthy quorum afterward. The exception is a change that removes an unhealthy voter or promotes a
-/// healthy learner: it needs only a quorum that stores entries. Otherwise a cluster whose nodes are all low on disk
+/// healthy learner, which needs only a quorum that stores entries. Otherwise a cluster whose nodes are all low on disk
 /// space could not replace any of them.
 fn obstacle(
     leader: &Status,
@@ -150,7 +154,8 @@ fn obstacle(
             return (!is_healthy).then_some(Obstacle::TooFewHealthy);
         }
         (Change::Remove(_), Some(node)) if !votes(node, None) => return None,
-        // Without the proof, which a healthy voter may only be the last to give.
+        // Judge the voter being removed without the liveness proof: a healthy voter may merely be the slowest to
+        // provide it.
         (Change::Remove(_), Some(node)) => {
             member(node, None).fault().is_some() || !stores(node, None)
         }
@@ -178,7 +183,7 @@ fn votes(node: &Node, change: Option<Change>) -> bool {
     }
 }
 
-/// Returns true if a member still takes part after the change.
+/// Returns true if a member is neither stopped nor removed by the change.
 fn stays(node: &Node, change: Option<Change>) -> bool {
     !matches!(change, Some(Change::Stop(id) | Change::Remove(id)) if id == node.node_id)
 }
@@ -210,7 +215,8 @@ fn examine(
             }),
         }
     }
-    // Any of them may have to lead, so all that count must reach each other.
+    // Any healthy voter may have to become the leader, so all of them must reach each other. Drop the worst connected
+    // until they do.
     while let Some(flaw) = worst_connected(&healthy) {
         healthy.retain(|member| member.node.node_id != flaw.node_id);
         flaws.push(flaw);
@@ -224,8 +230,11 @@ fn examine(
     }
 }
 
-/// A cluster is meant to have the voters of its configuration. Two voters tolerate nothing, and a learner beside an
-/// even number of voters is one that has not been promoted.
+/// Returns the number of failures that the cluster is meant to tolerate.
+///
+/// The intended size is the number of voters, or the configured number if that is higher. An even size is rounded up if
+/// it is 2, which tolerates nothing, or if there is a learner, which is assumed to await promotion. Three or more
+/// members are always meant to tolerate one failure.
 fn expected(leader: &Status, voters: usize) -> usize {
     let members = leader.nodes.len();
     let mut size = voters.max(leader.configured_voters as usize);
@@ -235,7 +244,7 @@ fn expected(leader: &Status, voters: usize) -> usize {
     size.max(if members >= 3 { 3 } else { 1 }).saturating_sub(1) / 2
 }
 
-/// A member as the leader sees it, and its own answer.
+/// The evidence about one member: the leader's view of it (`node`), and the member's own status (`own`), if available.
 struct Member<'a> {
     node: &'a Node,
     own: Option<&'a Status>,
@@ -243,13 +252,13 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// What the node says about itself, or else the leader.
+    /// Returns the node's description of itself, or the leader's description if the node's own is unavailable.
     fn itself(&self) -> &Node {
         let own = self.own.and_then(|status| entry(status, self.node.node_id));
         own.unwrap_or(self.node)
     }
 
-    /// An error continues the words `node N`.
+    /// Checks that the member is healthy. The error's text is a phrase that follows "node N".
     fn check(&self, leader: &Status) -> Result<(), (Cause, String)> {
         if let Some((kind, why)) = self.fault() {
             return Err((Cause::Fault(kind), why));
@@ -257,7 +266,8 @@ impl Member<'_> {
         self.check_progress(leader)
     }
 
-    /// Returns true if it helps this leader to commit, as a node that has diverged or lacks capacity still does.
+    /// Returns true if the member helps the leader to commit entries. A node that has diverged or lacks capacity still
+    /// does.
     fn stores_entries(&self, leader: &Status) -> bool {
         let is_stalled = self
             .itself()
@@ -278,12 +288,14 @@ impl Member<'_> {
             Some(proof) => is_silent(leader, node.node_id, proof),
             None => node.silent_ms > Some(SILENT_MS_MAX),
         };
-        // Where the leader's links are at fault, `worst_connected` finds that.
+        // If the leader reports that it cannot reach the node, the fault may be the leader's, so leave that case to
+        // `worst_connected`.
         let is_unreached = self.is_unreached(leader);
         if node.node_id != leader.node_id && is_silent && (self.proof.is_some() || !is_unreached) {
             return Err((Cause::Link, "does not respond to the leader".to_owned()));
         }
-        // A new leader does not know yet what a node has.
+        // A `matched_index` of 0 may only mean that a new leader does not know the node's log yet, so the lag limit
+        // does not apply then.
         let recent = leader.committed_index.saturating_sub(LAG_ENTRIES_MAX);
         let due = match self.proof {
             Some(proof) => proof.index,
@@ -308,7 +320,8 @@ impl Member<'_> {
             ))
         };
         let Some(proof) = self.proof else {
-            // With a hash, the applied index is that of the hash.
+            // In a status that carries a state hash, `applied_index` is the index at which the hash was taken, and so
+            // says nothing about lag.
             let lags = own.state_hash.is_empty()
                 && own.applied_index + LAG_ENTRIES_MAX < own.committed_index;
             return if lags {
@@ -362,12 +375,13 @@ impl Member<'_> {
         serious.map(|problem| (problem.kind(), format!("reports: {}", problem.text)))
     }
 
-    /// Says why requests from this node do not arrive at another.
+    /// Returns a description of the failure if requests from this member do not arrive at node `to`.
     fn link_failure(&self, to: u64) -> Option<String> {
         let mut problems = self.own.iter().flat_map(|status| &status.typed_problems);
         let reported = problems.find(|problem| problem.unreachable_node_id == to);
         let is_unproven = self.own.zip(self.proof).is_some_and(|(own, proof)| {
-            // Every node asks every other one for its capacity once a second, and forgets old answers.
+            // Every node polls every other node's capacity once a second and expires old responses, so a missing `room`
+            // means a broken link.
             entry(own, to).is_none_or(|node| node.room.is_none()) || is_silent(own, to, proof)
         });
         let is_broken = is_unproven || self.itself().unreached_node_ids.contains(&to);
@@ -378,7 +392,8 @@ impl Member<'_> {
     }
 }
 
-/// The voter with the most broken links to the others, if any has one. Of two, the leader stays.
+/// Returns the flaw of the voter with the most broken links to the other voters; `None` if all links work. In a tie, a
+/// follower is blamed and not the leader.
 fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
     let failures = voters.iter().map(|one| {
         let others = voters
@@ -399,13 +414,14 @@ fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
     })
 }
 
-/// Returns true if `from` has had no response from a node since the check began. Nodes before version 0.3 do not tell.
+/// Returns true if node `from` has had no response from node `to` since the check began. Always false if `from` runs a
+/// version before 0.3, which does not report this.
 fn is_silent(from: &Status, to: u64, proof: Proof) -> bool {
     let silent_ms = entry(from, to).and_then(|node| node.silent_ms);
     from.feature_level_max >= FeatureLevel::V4.0 && silent_ms.is_none_or(|ms| ms > proof.age_ms)
 }
 
-/// What a status says about a member.
+/// Returns the entry for the member `node_id` in a node's status.
 #[must_use]
 pub fn entry(status: &Status, node_id: u64) -> Option<&Node> {
     status.nodes.iter().find(|node| node.node_id == node_id)

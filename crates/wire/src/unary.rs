@@ -1,14 +1,16 @@
-//! The unary calls of `ordo.v1`, with their messages as bytes.
+//! The unary calls of `ordo.v1`, with their messages passed as bytes.
 //!
-//! tonic's generated clients and servers compile its whole stack again for each pair of message types, in every crate
-//! that makes or serves the call. Through this module the stack is compiled once, for bytes, and each message's
-//! encoding once, in this crate. That costs one more copy of a message, so streams do not use it.
+//! tonic's generated clients and servers monomorphize the whole gRPC stack for each pair of message types, in every
+//! crate that makes or serves the call. With this module the stack is compiled once, for bytes, and each message's
+//! encoding is compiled once, in this crate. The price is one more copy of each message, so streams do not use this
+//! module.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// A request or response of a unary call. Unlike those of [`prost::Message`], its functions are not generic.
+/// A request or response of a unary call. Unlike the methods of [`prost::Message`], these methods are not generic, so
+/// they are compiled only once.
 pub trait Frame: Sized {
     /// Encodes the message.
     fn to_frame(&self) -> Bytes;
@@ -16,15 +18,15 @@ pub trait Frame: Sized {
     /// Decodes a message.
     ///
     /// # Errors
-    /// If it is none of this type.
+    /// If `frame` is not a valid encoding of this type.
     fn from_frame(frame: Bytes) -> Result<Self, Status>;
 }
 
-/// The request of a unary call. No two calls have the same type of request.
+/// The request of a unary call. Each call has its own request type, so the type identifies the call.
 pub trait Rpc: Frame {
     /// The path of the call, such as `/ordo.v1.AdminService/GetInterface`.
     const PATH: &'static str;
-    /// Its response.
+    /// The call's response type.
     type Response: Frame;
 }
 
@@ -58,7 +60,7 @@ macro_rules! calls {
 
 include!(concat!(env!("OUT_DIR"), "/unary.rs"));
 
-/// Passes encoded messages through unchanged.
+/// A gRPC codec that passes encoded messages through unchanged.
 #[derive(Clone, Copy, Debug)]
 pub struct BytesCodec;
 

@@ -1,4 +1,4 @@
-//! Durations, sizes and counts as people type and read them, for the command line and for configuration files.
+//! Parses and formats human-readable durations, sizes and counts, for the command line and for configuration files.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,7 +10,8 @@ pub const DURATION_EXAMPLES: &str = "350ms, 30s, 15m, 1.5h, 1h30m or 7d";
 /// Examples of sizes, for help texts and errors.
 pub const SIZE_EXAMPLES: &str = "512, 64k, 16MiB or 1GB";
 
-/// With these two bounds the sum of a duration's terms stays below `u64::MAX` seconds, where `humantime` panics.
+/// Maximum length of a duration's text. Together with `DURATION_DIGITS_MAX`, this keeps the sum of the terms below
+/// `u64::MAX` seconds, at which `humantime` panics.
 const DURATION_BYTES_MAX: usize = 64;
 const DURATION_DIGITS_MAX: usize = 11;
 
@@ -27,12 +28,13 @@ pub struct UnitError {
 /// Parses a duration of whole milliseconds: `350ms`, `2H`, `1.5h`, `1h30m`, `2 h`, `3 days`, or `0`.
 ///
 /// # Errors
-/// Also for a number without a unit, and for `M` as the only unit, which may mean minutes or months.
+/// If the text is not a duration. That includes a number without a unit, and `M` as the only unit, which may mean
+/// minutes or months.
 pub fn duration(text: &str) -> Result<Duration, UnitError> {
     duration_ms(text).map(Duration::from_millis)
 }
 
-/// Parses a [`duration`], or a number without a unit that counts in `bare`.
+/// Parses a [`duration`], or a number without a unit, which is taken as a multiple of `bare`.
 ///
 /// # Errors
 /// If the text is neither.
@@ -58,7 +60,7 @@ pub fn milliseconds(text: &str) -> Result<u64, UnitError> {
 /// 1,000. Case does not matter, and a number may have a fraction if it has a unit.
 ///
 /// # Errors
-/// If the text is no size, or more than 64 bits hold.
+/// If the text is not a size, or the value does not fit into 64 bits.
 pub fn size(text: &str) -> Result<u64, UnitError> {
     let wrong = |cause| UnitError {
         text: text.to_owned(),
@@ -124,13 +126,14 @@ fn wrong_duration(text: &str, cause: &'static str) -> UnitError {
     }
 }
 
-/// Lower case, with one space for each run of white space of any kind.
+/// Converts text to lower case, trims it, and collapses each run of white space into one space.
 fn normalized(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     words.join(" ").to_ascii_lowercase()
 }
 
-/// Both libraries would read `1 5h` as `15h`; a comma separates either thousands or decimals.
+/// Returns why a number in `text` is ambiguous, if one is. `humantime` and `parse_size` would both read `1 5` as `15`,
+/// and a comma may separate either thousands or decimals.
 fn ambiguous_number(text: &str) -> Option<&'static str> {
     text.as_bytes().windows(3).find_map(|three| match three {
         [b'0'..=b'9', b',', b'0'..=b'9'] => {
@@ -199,7 +202,7 @@ pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", plural(count))
 }
 
-/// The ending of a regular noun that follows `count`.
+/// Returns the plural suffix for a regular noun that follows `count`: "s", or nothing for 1.
 pub const fn plural(count: u64) -> &'static str {
     if count == 1 { "" } else { "s" }
 }

@@ -1,6 +1,6 @@
 //! Finds objects that a bucket's lifecycle rule has moved to an archive storage class, without reading them all.
 //!
-//! A rule moves the oldest objects first, but only those above a size. That is 128 KB unless the rule names another.
+//! A rule moves the oldest objects first, but only those above a minimum size, which is 128 KB by default.
 
 use std::cmp::Reverse;
 
@@ -12,7 +12,8 @@ use crate::segment::Segment;
 
 const SMALL_BYTES: u64 = 128 << 10;
 
-/// Of objects in the order of their age: the oldest, the oldest that is not small, and the largest.
+/// Picks the objects that a lifecycle rule would move first: the oldest, the oldest above `SMALL_BYTES`, and the
+/// largest. `objects` must be ordered from oldest to newest.
 fn samples<'a, T: PartialEq>(objects: &[&'a T], bytes: fn(&T) -> u64) -> Vec<&'a T> {
     let large = objects.iter().find(|object| bytes(object) > SMALL_BYTES);
     let largest = objects.iter().min_by_key(|object| Reverse(bytes(object)));
@@ -25,14 +26,14 @@ fn samples<'a, T: PartialEq>(objects: &[&'a T], bytes: fn(&T) -> u64) -> Vec<&'a
     samples
 }
 
-/// The files of a backup that rules move first.
+/// Picks the files of a backup that a lifecycle rule would move to an archive storage class first.
 pub(super) fn sample_files(manifest: &Manifest) -> Vec<&StoredFile> {
     let mut files: Vec<_> = manifest.files.iter().collect();
     files.sort_by_key(|file| (&file.uploaded_by, Reverse(file.stored_bytes)));
     samples(&files, |file| file.stored_bytes)
 }
 
-/// The same for the segments that follow a backup.
+/// Picks the segments after a backup that a lifecycle rule would move to an archive storage class first.
 pub(super) fn sample_segments<'a>(
     manifest: &Manifest,
     segments: &'a [Segment],
@@ -44,7 +45,8 @@ pub(super) fn sample_segments<'a>(
 }
 
 impl ClusterDirectory {
-    /// The error of the first sample of the segments after a backup that cannot be read.
+    /// Tries to read a sample of the segments after a backup, and returns the error of the first that is missing or in
+    /// an archive storage class.
     pub(super) async fn unreadable_segment(
         &self,
         manifest: &Manifest,
@@ -78,7 +80,8 @@ impl ClusterDirectory {
         Ok(None)
     }
 
-    /// Counts the segments before the first that a rule has moved. That one is larger than all older ones.
+    /// Counts the segments before the first one that a lifecycle rule has moved. A rule moves the oldest objects above
+    /// a size, so only a segment that is larger than all older ones needs to be probed.
     async fn count_readable(&self, segments: &[Segment]) -> Result<usize> {
         let mut readable_bytes = 0;
         for (count, segment) in segments.iter().enumerate() {
@@ -95,8 +98,11 @@ impl ClusterDirectory {
         Ok(segments.len())
     }
 
-    /// Reads samples of each backup, and of the segments up to the next one. A backup that fails becomes unreadable.
-    /// A segment that fails is removed with those up to the next backup, and the newest such error is returned.
+    /// Removes from `inventory` the objects that are missing or in an archive storage class, judging by samples of each
+    /// backup and of the segments up to the next backup.
+    ///
+    /// A backup with an unreadable sample moves to the list of unreadable backups. An unreadable segment is removed
+    /// together with the later segments up to the next backup. Returns the error of the newest such segment.
     pub async fn remove_unreadable(&self, inventory: &mut Inventory) -> Result<Option<Error>> {
         let mut segment_error = None;
         let mut end = inventory.segments.len();

@@ -1,6 +1,7 @@
-//! Finds the oldest point from which every later one can be restored.
+//! Finds the oldest point from which every later point can be restored.
 //!
-//! That takes a listing of everything that is retained, so it goes back one backup at a time, as its budget allows.
+//! This requires listing everything that is retained, so the search is spread over several checks. It goes back one
+//! backup at a time, as far as its request budget allows.
 
 use super::Chain;
 use super::lifecycle::{sample_files, sample_segments};
@@ -10,26 +11,28 @@ use crate::limits::PAGE_OBJECTS;
 use crate::manifest::Manifest;
 use crate::segment::Segment;
 
-/// The budget, in thirds of a request, that a check adds while there is no result, and in a bucket once there is one.
+/// The budget that each check adds, in thirds of a request. `BUDGET_SLOW` applies in a bucket while the result is up to
+/// date, and `BUDGET_FAST` otherwise.
 const BUDGET_FAST: i64 = 60;
 const BUDGET_SLOW: i64 = 1;
 
-/// The beginning of the time that can be restored without a gap.
+/// The start of the period that can be restored without a gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Oldest {
-    /// The backup with which it begins.
+    /// The id of the backup with which the period begins.
     pub backup_id: String,
-    /// Its wall time.
+    /// The wall time at which the period begins, in milliseconds since 1970.
     pub time_ms: u64,
-    /// True if an earlier time could once be restored.
+    /// True if an earlier point used to be restorable, and has since been pruned or lost.
     pub had_earlier: bool,
 }
 
-/// Passes over the backups, from the newest back.
+/// An incremental search for the oldest restorable point. Each pass walks the backups from newest to oldest.
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// The result of the last complete pass.
+    /// The oldest restorable point found by the last complete pass.
     pub(super) found: Option<Oldest>,
+    /// True if a pass has finished since the list of backups last changed.
     is_current: bool,
     backups: Vec<Manifest>,
     pass: Option<Pass>,
@@ -38,15 +41,16 @@ pub(super) struct Search {
 
 #[derive(Debug, Clone, Copy)]
 struct Pass {
-    /// The places of the backup that was examined last, and of the oldest complete one.
+    /// The position in `backups` of the backup that was examined last. `complete` is the position of the oldest backup
+    /// found to have all its files.
     examined: usize,
     complete: usize,
-    /// The archive has every entry from this one up to the newest backup.
+    /// The archive has every entry from this log index up to the newest backup.
     archived_from: u64,
 }
 
 impl Search {
-    /// Takes the backups, the newest last.
+    /// Sets the backups to search, oldest first. The search restarts if they have changed.
     pub(super) fn set_backups(&mut self, backups: Vec<Manifest>) {
         if backups != self.backups {
             let is_gone =
@@ -57,7 +61,7 @@ impl Search {
         }
     }
 
-    /// Goes on, and returns the last result.
+    /// Continues the search as far as the budget allows, and returns the result of the last complete pass.
     pub(super) async fn advance(
         &mut self,
         directory: &ClusterDirectory,
@@ -85,7 +89,8 @@ impl Search {
             self.found = Some(Oldest {
                 backup_id: oldest.id.clone(),
                 time_ms: oldest.time_ms(),
-                // Backups from before the archive was turned on promised only their own points.
+                // A backup taken before archiving was turned on could restore only its own point, so the gap after it
+                // is no loss.
                 had_earlier: earlier.map_or(oldest.number > 1, |earlier| earlier.archive.is_some()),
             });
             (self.pass, self.is_current) = (None, true);
@@ -94,7 +99,8 @@ impl Search {
         Ok(self.found.clone())
     }
 
-    /// Examines the next older backup. Returns false if there is none, or if the archive has a gap after it.
+    /// Examines the next older backup. Returns false if there is none, or if the archived log after that backup has a
+    /// gap or is unreadable.
     async fn step(&mut self, directory: &ClusterDirectory, pass: &mut Pass) -> Result<bool> {
         let [.., backup, later] = &self.backups[..=pass.examined] else {
             return Ok(false);
@@ -129,7 +135,8 @@ impl Search {
     }
 }
 
-/// The index from which these segments, ordered by their ends, have every entry before `index`.
+/// Returns the lowest log index from which `segments` have every entry before `index`. The segments must be ordered by
+/// last index.
 fn reach_back(index: u64, segments: &[Segment]) -> u64 {
     segments.iter().rev().fold(index, |index, segment| {
         if segment.last + 1 >= index {

@@ -1,4 +1,4 @@
-//! Objects in an object store.
+//! The storage backend for an S3 bucket or another object store.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use super::{Download, Listed};
 use crate::error::{Error, Result};
 use crate::limits::PART_BYTES;
 
-/// Characters of a server's text that an error repeats.
+/// Maximum number of characters of a server's response that an error message quotes.
 const QUOTED_MAX: usize = 300;
 
-/// A prefix in an object store.
+/// A repository stored under a key prefix in an object store.
 pub(crate) struct Bucket {
     pub(crate) store: Arc<dyn ObjectStore>,
-    /// Without slashes around it; may be empty.
+    /// The key prefix, without leading or trailing slashes; may be empty.
     pub(crate) prefix: String,
-    /// The location, for people.
+    /// The repository's location, as shown in messages.
     pub(crate) url: String,
-    /// Texts that are removed from errors.
+    /// The secrets to redact from error messages.
     pub(crate) secrets: Vec<String>,
     pub(crate) uses_threads: bool,
 }
@@ -56,7 +56,8 @@ impl Bucket {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// It ends after `count_max` objects and, with `through`, once it has reached that name.
+    /// Lists the objects in `directory` whose names sort after `after`. Stops after `count_max` objects, or after the
+    /// first name at or beyond `through`.
     pub(super) async fn list(
         &self,
         directory: &str,
@@ -94,7 +95,7 @@ impl Bucket {
         let path = self.path(name)?;
         let first_byte = GetOptions::new().with_range(Some(0..1));
         let found = match self.store.get_opts(&path, first_byte).await {
-            // The object is empty, or the server does not know ranges.
+            // The object is empty, or the server does not support range requests.
             Err(error @ object_store::Error::Generic { .. }) if is_about_range(&error) => {
                 self.store.get(&path).await
             }
@@ -130,7 +131,8 @@ impl Bucket {
         let mode = PutMode::Create.into();
         let written = match self.store.put_opts(&path, bytes.clone().into(), mode).await {
             Err(object_store::Error::AlreadyExists { .. }) => return Ok(false),
-            // The server has no conditional writes. Only two writers at the same moment can both succeed then.
+            // The server does not support conditional writes, so check and then write. Two simultaneous writers can
+            // then both succeed.
             Err(error) if error.to_string().contains("status code: 501") => {
                 match self.store.head(&path).await {
                     Err(object_store::Error::NotFound { .. }) => {
@@ -159,14 +161,15 @@ impl Bucket {
         Ok(())
     }
 
-    /// Classifies an error. The client keeps the status and the body of an answer only in its text. Of the body, only
-    /// the code and the message are repeated: the rest may echo the request with its session token.
+    /// Classifies an error of the object store client, which exposes the HTTP status and response body only in the
+    /// error's text. Only the code and the message are quoted from the body, since the rest may echo the request with
+    /// its session token.
     fn failed(&self, action: &'static str, name: &str, error: &object_store::Error) -> Error {
         use object_store::Error as Failure;
         let object = self.describe(name);
         let text = error.to_string();
         let status = between(&text, "status code: ", ":");
-        // A refused deletion is one item of a successful answer.
+        // A refused deletion is reported inside a successful response, so it has an error code but no HTTP status.
         let code = between(&text, "<Code>", "</Code>").or_else(|| between(&text, "(code: ", ")"));
         let cause = match status.or(code) {
             Some(_) => {
@@ -218,7 +221,7 @@ impl Bucket {
         }
     }
 
-    /// Makes a server's text short, printable and free of secrets.
+    /// Prepares a server's text for an error message: redacts secrets, truncates, and replaces unprintable characters.
     fn quote(&self, text: &str) -> String {
         let hide = |text: String, secret: &String| text.replace(secret, "[secret]");
         let text = self.secrets.iter().fold(text.to_owned(), hide);
@@ -302,7 +305,7 @@ async fn abort(bucket: Arc<Bucket>, name: String, mut multipart: Box<dyn Multipa
     }
 }
 
-/// The text of the innermost cause, such as "Connection refused".
+/// Returns the text of an error's innermost cause, such as "Connection refused".
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.last().unwrap_or(error).to_string()

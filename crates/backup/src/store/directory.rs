@@ -1,6 +1,7 @@
-//! Objects as files.
+//! The storage backend for a directory, which stores each object as a file.
 //!
-//! `object_store` has a local file system too, but it leaves the permissions to the umask and reads 8 KiB at a time.
+//! The `object_store` crate has a local backend too, but that one leaves the permissions to the umask and reads 8 KiB
+//! at a time.
 
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,14 +18,14 @@ use super::{Download, Listed, blocking};
 use crate::error::{Error, Result};
 use crate::limits::{CHUNK_BYTES, LISTED_MAX};
 
-/// Begins the name of a file that is not complete yet.
+/// The name prefix of a file that is still being written.
 const TEMPORARY: &str = ".ordo-partial-";
 
-/// A repository's directory. Its subdirectories get mode 0700, and its files 0600.
+/// A repository's root directory. Subdirectories are created with mode 0700, and files with mode 0600.
 #[derive(Clone)]
 pub(crate) struct Directory(Arc<Path>);
 
-/// A file under a temporary name.
+/// A file that is being written under a temporary name, and will be renamed to `path`.
 pub(crate) struct Upload {
     file: Arc<NamedTempFile>,
     path: PathBuf,
@@ -100,7 +101,7 @@ impl Directory {
 
     pub(super) async fn modified(&self, directory: &str) -> Option<SystemTime> {
         let path = self.path(directory);
-        // Opening it makes a network file system ask its server.
+        // Opening the directory makes a network file system revalidate its cache with the server.
         blocking(move || {
             File::open(path)
                 .and_then(|file| file.metadata()?.modified())
@@ -152,7 +153,8 @@ impl Directory {
         upload.finish(false).await
     }
 
-    /// Gives `name` to the owner of `model`, or of the repository if there is no `model`.
+    /// Changes the owner of the file `name` to the owner of the path `model`, or to the owner of the repository if
+    /// `model` does not exist.
     pub(crate) async fn copy_owner(&self, model: &str, name: &str) -> Result<()> {
         let root = self.path("");
         let model = self.path(model);
@@ -160,7 +162,7 @@ impl Directory {
         blocking(move || {
             let give = || -> io::Result<()> {
                 let owner = fs::metadata(model).or_else(|_| fs::metadata(root))?;
-                // Root can read it anyway.
+                // No change is needed for root, who can read the file anyway.
                 if owner.uid() != 0 && owner.uid() != fs::metadata(&path)?.uid() {
                     lchown(&path, Some(owner.uid()), Some(owner.gid()))?;
                 }
@@ -238,8 +240,8 @@ pub(crate) fn sync_directory(path: &Path) -> Result<()> {
     synced.map_err(failed("sync", path))
 }
 
-/// Creates a directory and those above it, up to the root. The root's parent is not created: if it is missing, a volume
-/// is probably not mounted, and the backup would fill the disk below it.
+/// Creates a directory and its ancestors, up to and including `root`. The root's parent is not created: if that is
+/// missing, a volume is probably not mounted, and the backup would fill the disk under the mount point.
 fn create_directory(root: &Path, directory: &Path) -> Result<()> {
     if directory.is_dir() {
         return Ok(());
@@ -259,7 +261,8 @@ fn create_directory(root: &Path, directory: &Path) -> Result<()> {
     }
 }
 
-/// Collects what `pick` returns for a directory's entries, up to one more than the limit.
+/// Collects the values that `pick` returns for a directory's entries. Stops at `LISTED_MAX + 1` values, so that the
+/// caller can detect the overflow.
 fn scan<T>(
     directory: &Path,
     pick: impl Fn(String, &DirEntry) -> io::Result<Option<T>>,
@@ -272,7 +275,7 @@ fn scan<T>(
         {
             let entry = entry?;
             if let Ok(name) = entry.file_name().into_string() {
-                // An entry may be deleted meanwhile.
+                // An entry may be deleted during the scan.
                 picked.extend(unless_missing(pick(name, &entry))?.flatten());
             }
             if picked.len() > LISTED_MAX {

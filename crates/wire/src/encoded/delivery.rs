@@ -6,7 +6,8 @@ use crate::v1::SkipReason;
 use ordo_core::{Epoch, Header};
 use uuid::Uuid;
 
-/// Appends a `Deliveries` message to a `DeliverResponse`. `write` adds its deliveries with [`Delivery::write`].
+/// Appends a `Deliveries` message to a `DeliverResponse`. `write` adds the individual deliveries with
+/// [`BorrowedDelivery::write`].
 #[inline]
 pub fn write_deliveries<T>(
     response: &mut Encoded,
@@ -33,7 +34,7 @@ pub struct Delivery<'a> {
     pub resent_through: u64,
 }
 
-/// The content of a [`Delivery`].
+/// The content of a [`BorrowedDelivery`]: a message or a skip marker.
 #[allow(missing_docs, reason = "the fields are documented in proto/")]
 pub enum Content<'a> {
     /// A [`DeliveredMessage`](crate::v1::DeliveredMessage).

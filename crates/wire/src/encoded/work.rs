@@ -88,9 +88,10 @@ pub struct Report<'a> {
     pub sequence: u64,
     pub stage: &'a str,
     pub turn: u32,
-    /// `None` is a completion that changes nothing.
+    /// The stage's outcome; `None` stands for a completion that leaves the message unchanged.
     pub outcome: Option<&'a Outcome>,
-    /// The assignment's stage generation. It replaces the one in an `unavailable` outcome.
+    /// The stage generation from the assignment. When an `unavailable` outcome is encoded, this value overrides the
+    /// outcome's own.
     pub stage_generation: u32,
 }
 
@@ -99,9 +100,10 @@ pub struct Report<'a> {
 pub struct ChainedOutcome<'a> {
     pub took_ms: u32,
     pub stage: &'a str,
-    /// `None` is a completion that changes nothing.
+    /// The chained stage's outcome; `None` stands for a completion that leaves the message unchanged.
     pub outcome: Option<&'a Outcome>,
-    /// The generation of this stage. It replaces the one in an `unavailable` outcome.
+    /// The chained stage's generation. When an `unavailable` outcome is encoded, this value overrides the outcome's
+    /// own.
     pub stage_generation: u32,
 }
 
@@ -135,7 +137,8 @@ impl Report<'_> {
     }
 }
 
-/// Adds the outcome of a report or of a chained stage: both messages give its fields the same numbers.
+/// Appends the outcome field of a `WorkReport` or a `WorkChainedOutcome`. Both messages use the same field numbers for
+/// outcomes.
 #[inline]
 fn write_outcome(to: &mut Encoded, outcome: Option<&Outcome>, stage_generation: u32) {
     match outcome {
@@ -151,7 +154,7 @@ fn write_outcome(to: &mut Encoded, outcome: Option<&Outcome>, stage_generation: 
     }
 }
 
-/// Size of a completion's payload or of a deferral's state; 0 for any other outcome.
+/// Returns the size of a completion's payload or of a deferral's state; 0 for any other outcome.
 #[inline]
 #[must_use]
 pub fn body_bytes(outcome: &Outcome) -> usize {

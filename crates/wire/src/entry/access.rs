@@ -1,5 +1,5 @@
-//! Converts `ChangeAccess` to its protobuf message and back. Requests are validated before they are proposed, and not
-//! again here: an entry must stay readable when those rules change.
+//! Converts the `ChangeAccess` command to and from protobuf. Requests are validated before they are proposed, and not
+//! again here: a log entry must stay readable when the validation rules change.
 
 use super::DecodeError;
 use crate::access::{role_of, role_to_proto};

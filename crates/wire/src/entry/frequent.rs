@@ -1,8 +1,8 @@
-//! The commands that make up nearly all of the log, straight from and to the bytes of an entry: messages, completed
-//! stages and acknowledgements.
+//! The fast path for encoding and decoding the commands that make up nearly all of the log: ingests, reports of
+//! completed stages, and acknowledgments.
 //!
-//! By way of prost each of them is first a struct of several hundred bytes, with a reference count for every id. What
-//! is written here is what prost would write.
+//! With prost, each command would first become a struct of several hundred bytes, with a reference count for every id.
+//! The bytes written here are the same as prost's.
 
 use super::from_proto::{destination, digest, interface, message_key, uuid};
 use crate::encoded::Encoded;
@@ -18,13 +18,13 @@ use ordo_core::{
 };
 use std::num::NonZeroU64;
 
-/// Number of commands, of any kind, that come next in an entry.
+/// Counts the consecutive commands, of any kind, at the start of the unread part of an entry.
 pub(super) fn count(entry: &[u8]) -> usize {
     Fields(entry).count(COMMANDS)
 }
 
-/// Adds the next field of an entry to `commands`, if it is one of these; otherwise the entry stays as it is. Payloads
-/// are slices of it.
+/// Decodes the next field of `entry` into `commands`, if it is an ingest, a completion report or an acknowledgment.
+/// Otherwise returns `None` and leaves `entry` unchanged. Payloads are slices of `entry`, not copies.
 pub(super) fn read(entry: &mut Bytes, commands: &mut Vec<Command>) -> Option<()> {
     let mut fields = Fields(entry);
     let mut command = Fields(fields.bytes(COMMANDS)?);
@@ -43,7 +43,8 @@ pub(super) fn read(entry: &mut Bytes, commands: &mut Vec<Command>) -> Option<()>
     Some(())
 }
 
-/// Writes a command to an entry and returns true, if it is one of these.
+/// Appends `command` to an entry if the fast path supports it. Returns false, and writes nothing, for any other
+/// command.
 pub(super) fn write(to: &mut Encoded, command: &Command) -> bool {
     match command {
         Command::Ingest(ingest) => write_ingest(to, ingest),
@@ -53,7 +54,8 @@ pub(super) fn write(to: &mut Encoded, command: &Command) -> bool {
     }
 }
 
-/// Writes a command of this kind with a payload of so many bytes.
+/// Appends a command whose fields `write` adds. `kind` is the command's field number in the `Command` message, and
+/// `payload_bytes` is the size of its payload.
 fn write_command(
     to: &mut Encoded,
     kind: u32,
@@ -180,7 +182,7 @@ fn header(of: &mut Fields<'_>) -> Option<Header> {
     })
 }
 
-/// Length of the payload that an outcome sets.
+/// Returns the length of the payload that an outcome sets; 0 if it sets none.
 pub(super) fn payload_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Outcome::Complete { payload, .. } => payload.as_ref().map_or(0, Bytes::len),
@@ -212,7 +214,7 @@ fn write_report(to: &mut Encoded, c: &Report) -> bool {
     true
 }
 
-/// Writes an outcome that is `complete`.
+/// Appends a `Complete` outcome. Writes nothing for any other outcome.
 #[inline]
 fn write_complete(to: &mut Encoded, outcome: &Outcome) {
     use tags::complete as tag;

@@ -24,7 +24,7 @@ use ordo_core::{
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
-/// Converts a command from the protocol.
+/// Converts a command from protobuf.
 ///
 /// # Errors
 /// If a field is missing or has an impossible value.

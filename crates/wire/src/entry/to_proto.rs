@@ -10,7 +10,7 @@ use ordo_core::{
 };
 use uuid::Uuid;
 
-/// Converts a command to the protocol.
+/// Converts a command to protobuf.
 #[must_use]
 pub fn command_to_proto(command: &Command) -> proto::Command {
     use proto::command::Command as To;
@@ -84,7 +84,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
                 .map(|template| id(template.0))
                 .unwrap_or_default(),
             first_sequence_pending: c.start.first_sequence_pending,
-            // Absent by default, so that the entry is that of earlier feature levels.
+            // Omit the default of 1, so that the entry is identical to one of an earlier feature level.
             first_sequence: match c.start.first_sequence.0 {
                 1 => 0,
                 first => first,
@@ -579,7 +579,7 @@ pub(super) fn id(id: Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
 }
 
-/// A destination's number + 1; 0 for none.
+/// Encodes an optional destination as its number + 1, or 0 for `None`.
 fn destination_number(destination: Option<DestinationNumber>) -> u32 {
     destination.map_or(0, |destination| u32::from(destination.0) + 1)
 }
