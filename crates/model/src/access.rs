@@ -1,4 +1,4 @@
-//! Tokens, grants and denied certificates.
+//! Views of access control: tokens, role grants and denied certificates.
 
 use ordo_client::proto;
 use ordo_format::{Row, table};
@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use super::{time, word};
 
-/// What a token's identity has before its name.
+/// The prefix that turns a token's name into an identity, as in `token:NAME`.
 pub const TOKEN_PREFIX: &str = "token:";
 
 /// A token, in a list.
@@ -82,7 +82,7 @@ impl From<proto::RoleGrant> for GrantRow {
 }
 
 impl GrantRow {
-    /// Formats as `token:a as worker on prefix "lab", stage "validate"`.
+    /// Formats the role grant as `token:a as worker on prefix "lab", stage "validate"`.
     pub fn sentence(&self) -> String {
         format!("{} as {} on {}", self.identity, self.role, self.scope())
     }
@@ -119,7 +119,7 @@ pub struct AccessList {
 }
 
 impl AccessList {
-    /// Converts the cluster's answers.
+    /// Builds the list from the role grants and certificate serial numbers that the cluster returned.
     pub fn new(grants: Vec<proto::RoleGrant>, denied_certificates: Vec<String>) -> Self {
         Self {
             grants: grants.into_iter().map(GrantRow::from).collect(),
@@ -127,7 +127,7 @@ impl AccessList {
         }
     }
 
-    /// Formats both lists for people.
+    /// Formats the role grants as a table, followed by the denied certificates if there are any.
     pub fn text(&self) -> String {
         let grants = if self.grants.is_empty() {
             "no grants".to_owned()

@@ -1,4 +1,4 @@
-//! Throughput, backlog and latency of the last hour.
+//! The cluster's throughput, backlog and latency over the last hour.
 
 use ordo_client::proto;
 use serde::Serialize;

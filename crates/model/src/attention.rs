@@ -1,4 +1,5 @@
-//! What needs attention across the cluster, grouped by cause, with the commands that fix it.
+//! The problems that need an operator's attention across the cluster, grouped by cause, with the commands that fix
+//! them.
 
 mod check;
 mod cluster_problems;
@@ -22,9 +23,9 @@ use utoipa::ToSchema;
 use crate::cluster::{self, Status};
 use crate::now_ms;
 
-/// Most problems of interfaces that are listed.
+/// Maximum number of interface problems to request from the leader.
 const PROBLEMS_MAX: u32 = 100;
-/// Most problems in the text for a terminal.
+/// Maximum number of problems to print in a terminal.
 const PRINTED_MAX: usize = 20;
 
 /// The problems of the cluster and of its interfaces.
@@ -80,8 +81,8 @@ impl From<proto::InterfaceTotals> for Totals {
     }
 }
 
-/// Finds what needs attention in the cluster, and among the interfaces with a prefix (all for an empty one). A missing
-/// quorum is one of the problems; it is an error only if no node answers.
+/// Fetches the problems of the cluster and of the interfaces whose names start with `prefix` (all interfaces if empty).
+/// A missing quorum is reported as a problem, not as an error, provided that some node responds.
 pub async fn fetch(admin: &Admin, prefix: &str) -> Result<Attention, CallError> {
     let status = cluster::overview(admin).await?;
     if !status.confirmed || status.is_superseded() {
@@ -94,7 +95,8 @@ pub async fn fetch(admin: &Admin, prefix: &str) -> Result<Attention, CallError> 
     };
     let asked_ms = now_ms();
     let listed = match admin.list_problems(request).await {
-        // The stall is the cause, and has the names that the error lacks.
+        // A stalled disk or commit explains the error. Report the stall instead, because it names the node or link at
+        // fault.
         Err(_) if status.has_stalled() => return Ok(Attention::new(status, None, prefix)),
         listed => listed?,
     };
@@ -108,7 +110,8 @@ pub async fn fetch(admin: &Admin, prefix: &str) -> Result<Attention, CallError> 
 }
 
 impl Attention {
-    /// Joins the cluster's status with the leader's answer about the interfaces with `prefix`, if there is one.
+    /// Combines the cluster's status with `listed`, the leader's list of problems of the interfaces under `prefix`.
+    /// `listed` is `None` if the leader could not be queried.
     pub fn new(cluster: Status, listed: Option<proto::ListProblemsResponse>, prefix: &str) -> Self {
         let totals =
             (listed.as_ref()).map(|listed| Totals::from(listed.totals.unwrap_or_default()));
@@ -132,7 +135,7 @@ impl Attention {
         }
     }
 
-    /// Number of listed problems with a severity.
+    /// Counts the listed problems that have this severity.
     pub fn count(&self, severity: Severity) -> u64 {
         let problems = self.problems.iter();
         problems
@@ -140,12 +143,13 @@ impl Attention {
             .count() as u64
     }
 
-    /// The problems as people see them; see [`Problem::shown`].
+    /// Returns the problems to display, in which a message that failed in an outage is counted only once; see
+    /// [`Problem::shown`].
     fn shown(&self) -> Vec<Problem> {
         self.problems.iter().filter_map(Problem::shown).collect()
     }
 
-    /// Describes the nodes and the interfaces in one line.
+    /// Summarizes the nodes, interfaces and backups in one line.
     pub fn summary(&self) -> String {
         let nodes = self.cluster.nodes.len() as u64;
         let mut text = format!("{} of {} up", self.nodes_up(), counted(nodes, "node"));
@@ -177,7 +181,7 @@ impl Attention {
         nodes.filter(|node| self.cluster.is_up(node)).count()
     }
 
-    /// Formats it for a terminal.
+    /// Formats the problems and a one-line summary for a terminal.
     pub fn text(&self) -> String {
         let shown = self.shown();
         let printed = shown.iter().take(PRINTED_MAX);
@@ -199,7 +203,7 @@ impl Attention {
     }
 }
 
-/// Formats a problem, with each command on a line of its own so that it can be copied.
+/// Formats a problem, with each command on a separate line for easy copying.
 fn paragraph(problem: &Problem) -> String {
     let label = problem.severity.word().to_uppercase();
     let mut lines = problem.details.clone();

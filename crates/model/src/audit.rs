@@ -1,4 +1,4 @@
-//! What operators did, and the account of an interface's messages.
+//! The audit log of operators' actions, and the reconciliation that accounts for every message of an interface.
 
 use anyhow::Result;
 use chrono::{DateTime, SecondsFormat};
@@ -47,7 +47,7 @@ impl From<proto::AuditRow> for AuditRow {
 }
 
 impl AuditRow {
-    /// Returns true if the actor is only a name that a caller without credentials gave.
+    /// Returns true if the actor is a self-declared name from a caller without credentials.
     pub fn is_unverified(&self) -> bool {
         let verified = ["token:", "cert:", "oidc:", "system:"];
         !self.actor.is_empty() && !verified.iter().any(|prefix| self.actor.starts_with(prefix))
@@ -98,7 +98,7 @@ pub struct ExportedAuditRow {
 }
 
 impl ExportedAuditRow {
-    /// Converts a row that was read from a cluster of this incarnation.
+    /// Converts an audit row that was read from a cluster in the given incarnation.
     pub fn new(wire: proto::AuditRow, incarnation: u32) -> Self {
         let time = DateTime::from_timestamp_millis(wire.at_ms.cast_signed()).unwrap_or_default();
         Self {
@@ -110,19 +110,21 @@ impl ExportedAuditRow {
     }
 }
 
-/// What became of all sequences of an interface that are kept.
+/// A reconciliation of one interface: for each destination, the outcomes of all sequences whose records are retained.
 #[derive(Debug, Default)]
 pub struct Account {
     interface: String,
-    /// The interface has no sequences through this one.
+    /// The interface's first sequence minus 1.
     before_first: u64,
     from: u64,
     last: u64,
-    /// How many sequences that is: some may be forgotten while the account is made.
+    /// Number of sequences examined. This can be fewer than the range `from..=last` holds, because records may expire
+    /// during the scan.
     looked_at: u64,
     missing: u64,
     destinations: Vec<DestinationAccount>,
-    /// Each destination's counters of delivered and skipped messages before and after, where they count the same.
+    /// For each destination, the cluster's `(delivered, skipped)` counters before and after the scan. The totals from
+    /// the records must lie between the two.
     counters: Vec<[(u64, u64); 2]>,
 }
 
@@ -162,7 +164,7 @@ pub struct AccountRow {
 }
 
 impl Account {
-    /// Asks for everything that is kept of an interface, a part at a time.
+    /// Scans all retained records of the interface `name`, one page per call.
     pub async fn of(admin: &Admin, name: &str) -> Result<Self, CallError> {
         let before = admin.get_interface(name).await?;
         let mut account = Self {
@@ -176,7 +178,7 @@ impl Account {
                 stale_ok: false,
             };
             let part = admin.account_for_messages(request).await?;
-            // What comes meanwhile is not followed for ever.
+            // Stop at the sequence that was last when the scan began, so that the scan ends even under constant ingest.
             let is_last = part.through_sequence >= part.last_sequence.min(before.last_sequence);
             account.add_part(part);
             if is_last {
@@ -187,7 +189,8 @@ impl Account {
         Ok(account)
     }
 
-    /// Accounts for all interfaces with a prefix, by name. `progress` gets the number that are done, and the total.
+    /// Reconciles all interfaces under `prefix`, in name order. `progress` is called with the number of interfaces done
+    /// and the total.
     pub async fn of_all(
         admin: &Admin,
         prefix: &str,
@@ -203,7 +206,7 @@ impl Account {
         loop {
             progress(accounts.len() as u64, total);
             let page = match admin.account_for_interfaces(request.clone()).await {
-                // Nodes of version 0.1 account for one interface at a time.
+                // Nodes of version 0.1 lack the bulk call, so fall back to one interface at a time.
                 Err(error) if error.refusal().code == Code::Unimplemented => {
                     accounts.clear();
                     for interface in &before {
@@ -248,7 +251,7 @@ impl Account {
         Ok(accounts)
     }
 
-    /// Number of sequences that it accounts for.
+    /// Returns the number of sequences examined.
     pub fn sequences(&self) -> u64 {
         self.looked_at
     }
@@ -293,7 +296,7 @@ impl Account {
         }
     }
 
-    /// A row for each destination.
+    /// Returns one row per destination.
     pub fn rows(&self) -> Vec<AccountRow> {
         let row = |destination: &DestinationAccount| AccountRow {
             interface: self.interface.clone(),
@@ -315,7 +318,8 @@ impl Account {
         self.destinations.iter().map(row).collect()
     }
 
-    /// What is wrong with it, if anything is.
+    /// Describes the first discrepancy: a missing record, or totals that do not match. Returns `None` if everything is
+    /// accounted for.
     pub fn problem(&self) -> Option<String> {
         let name = &self.interface;
         if self.missing > 0 {
@@ -333,7 +337,8 @@ impl Account {
                     "{name}: {sum} of {kept} sequences are accounted for at {destination}"
                 ));
             }
-            // Counters are those of all times, and so is the account only where nothing was forgotten.
+            // The counters cover the destination's whole lifetime, so they are comparable with the records only if no
+            // record has expired and the destination existed from the first sequence.
             let all =
                 self.before_first + kept == self.last && entry.since_sequence <= self.before_first;
             let counted = [

@@ -8,18 +8,18 @@ use serde::{Serialize, Serializer};
 use utoipa::openapi::{ObjectBuilder, OneOfBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-/// A row's number, written `INCARNATION:NUMBER` from the first restore on: a restored cluster gives the numbers of lost
-/// rows to new ones.
+/// A position in the audit log: the row number, written as `INCARNATION:NUMBER` after the first restore. The
+/// incarnation is needed because a restored cluster reuses the numbers of lost rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuditCursor {
     /// The cluster's incarnation; 1 until the first restore.
     pub incarnation: u32,
-    /// Position in the audit log.
+    /// The row's number in the audit log.
     pub number: u64,
 }
 
 impl AuditCursor {
-    /// Nodes of version 0.1 report the incarnation 0.
+    /// Creates a cursor. Incarnation 0, which nodes of version 0.1 report, is treated as 1.
     pub fn new(incarnation: u32, number: u64) -> Self {
         Self {
             incarnation: incarnation.max(FIRST),

@@ -1,4 +1,4 @@
-//! A receiver that has lost messages which it had acknowledged.
+//! The sequences that a receiver acknowledged and later lost, and the commands that deal with the loss.
 
 use ordo_client::proto;
 use serde::Serialize;
@@ -26,7 +26,7 @@ impl From<proto::ReceiverBehind> for Behind {
 }
 
 impl Behind {
-    /// Describes it for people.
+    /// Describes the missing range in a human-readable sentence.
     pub fn sentence(self) -> String {
         format!(
             "the receiver lacks sequences {} to {}",
@@ -34,7 +34,7 @@ impl Behind {
         )
     }
 
-    /// The command that sends what is missing, and the one that goes on without it.
+    /// Returns two commands: the first resends the missing messages, and the second resumes delivery without them.
     pub fn commands(interface: &str, instance: &str, destination: &str, turn: u32) -> [String; 2] {
         let place = option("destination", destination) + &crate::instance::option(instance);
         [

@@ -1,4 +1,4 @@
-//! Lists of messages, newest first: a filter, a page of its matches, and what could not be examined.
+//! Browsing messages, newest first: filters, pages of matches, and notes on what a search could not examine.
 
 mod filter;
 mod gaps;
@@ -20,41 +20,42 @@ pub use self::row::{Column, ListedMessage};
 use crate::spreadsheet::Format;
 use crate::{iso_time, refused, time};
 
-/// Rows of a page whose limit is 0.
+/// Number of rows per page when the requested limit is 0.
 pub const ROWS_DEFAULT: u32 = 100;
-/// Rows that a node returns in one call.
+/// Maximum number of rows that a node returns in one call.
 pub const ROWS_PER_CALL_MAX: u32 = 1_000;
-/// Rows of a file that the web server builds.
+/// Maximum number of rows in a file that the web server exports.
 pub const EXPORT_ROWS_MAX: u32 = 10_000;
 
-/// Explains an empty cell in the column of a header.
+/// A note that explains why cells in a message header's column can be empty.
 pub const COLUMN_BEGINS: &str = "A header's column is empty for messages that lack the header, or were accepted before \
                                  the interface kept it.";
 
-/// Applies to a search by a header and an outcome.
+/// A note that is shown when a search filters by both a header and an outcome.
 const COPIES_NOT_INDEXED: &str = "Redrives and resends are not found by a header. Leave out the outcome: the \
                                   original's row shows what became of them.";
-/// Applies to a text that looks like a condition, and is found nowhere.
+/// A note that is shown when a payload search finds nothing and the search text looks like an HL7 field condition.
 const TEXT_IS_LITERAL: &str = "The payloads were searched for this very text. A condition on an HL7 field is written \
                                like PID-3.1=12345 or OBR-4~CBC.";
-/// Columns of a page, as in one response of a node.
+/// Maximum number of header columns on a page. A node's response has the same limit.
 const COLUMNS_MAX: usize = 16;
-/// Stands in a cell for contents that the caller did not get.
+/// The placeholder in a cell whose contents the caller is not allowed to see.
 const WITHHELD: &str = "withheld";
-/// The first character of a page's cursor. The rest is the node's, which does not tell a client its direction.
+/// The first character of a page cursor, which gives the paging direction. The rest is the node's opaque cursor, from
+/// which a client cannot tell the direction.
 const OLDER: char = 'o';
 const NEWER: char = 'n';
 
-/// Which part of the list to fetch.
+/// Selects the page of a message list to fetch.
 #[derive(Clone, Debug, Default)]
 pub struct Paging {
     /// The `older_cursor` or `newer_cursor` of a [`Page`] with the same filter; empty for the newest messages.
     pub cursor: String,
-    /// Most rows; 0 is [`ROWS_DEFAULT`]. More than [`ROWS_PER_CALL_MAX`] take several calls.
+    /// Maximum number of rows; 0 means [`ROWS_DEFAULT`]. More than [`ROWS_PER_CALL_MAX`] rows take several calls.
     pub limit: u32,
-    /// Also count the matches of all pages.
+    /// Whether to also count the matches on all pages.
     pub count: bool,
-    /// The page becomes a file, which the audit trail tells apart.
+    /// True if the page is exported to a file. The audit log records exports separately from views.
     pub is_export: bool,
 }
 
@@ -88,10 +89,10 @@ pub struct Page {
     pub withheld: bool,
 }
 
-/// Fills a page, one call at a time.
+/// Fills a page of messages, one call to the cluster at a time.
 #[derive(Debug)]
 pub struct Listing {
-    /// The next call.
+    /// The request for the next call.
     request: BrowseMessagesRequest,
     limit: usize,
     is_toward_newer: bool,
@@ -100,7 +101,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Prepares the calls.
+    /// Prepares the first request without sending it. Fails if the cursor is not from a message list.
     pub fn new(filter: &Filter, paging: &Paging) -> Result<Self, CallError> {
         let cursor = match paging.cursor.strip_prefix([OLDER, NEWER]) {
             Some(cursor) if !cursor.is_empty() => cursor,
@@ -129,19 +130,19 @@ impl Listing {
         })
     }
 
-    /// Makes one call, and returns true if the page needs another. If the call fails or is dropped, the page stays as it
-    /// was.
+    /// Makes one call, and returns true if the page needs another. Cancel safe: if the call fails or is dropped, the
+    /// page is unchanged.
     pub async fn advance(&mut self, admin: &Admin) -> Result<bool, CallError> {
         let response = admin.browse_messages(self.request.clone()).await?;
         Ok(self.add(response))
     }
 
-    /// The page so far; `None` before the first answer.
+    /// Returns the page so far, or `None` before the first response.
     pub fn page(&self) -> Option<&Page> {
         self.has_answer.then_some(&self.page)
     }
 
-    /// Adds the response to the next call, and returns true if the page needs another.
+    /// Adds a response to the page and prepares the next request. Returns true if the page needs another call.
     pub fn add(&mut self, response: BrowseMessagesResponse) -> bool {
         let page = &mut self.page;
         let request = &mut self.request;
@@ -176,7 +177,7 @@ impl Listing {
         page.messages_total = response.messages_total;
         page.messages_passed += response.messages_passed;
         page.withheld |= response.withheld;
-        // Every call examines the same interfaces.
+        // Every call examines the same interfaces, so take the maximum of the interface counts instead of their sum.
         Gap::merge(&mut page.gaps, response.gaps, u64::max);
         page.notes = page.gaps.iter().map(Gap::sentence).collect();
         if request.header.is_some() && page.older_cursor.is_empty() {
@@ -205,17 +206,19 @@ impl Listing {
         !page.continue_cursor.is_empty()
     }
 
-    /// Removes the rows so far from the page, for a caller that goes through more than it can keep.
+    /// Removes and returns the rows fetched so far, so that a caller can stream a list that is too large to keep in
+    /// memory.
     pub fn take_rows(&mut self) -> Vec<ListedMessage> {
         std::mem::take(&mut self.page.messages)
     }
 
-    /// Ends the calls.
+    /// Returns the page as filled so far, even if incomplete.
     pub fn into_page(self) -> Page {
         self.page
     }
 }
 
+/// Prefixes a node's cursor with the paging direction. An empty cursor stays empty.
 fn marked(direction: char, cursor: &str) -> String {
     if cursor.is_empty() {
         String::new()
@@ -225,7 +228,8 @@ fn marked(direction: char, cursor: &str) -> String {
 }
 
 impl Page {
-    /// Calls until the page is full, the list ends, or `calls_max` calls were made; then it has a `continue_cursor`.
+    /// Fetches until the page is full, the list ends, or `calls_max` calls have been made. In the last case, the page
+    /// has a `continue_cursor`.
     pub async fn fetch(
         admin: &Admin,
         filter: &Filter,
@@ -240,7 +244,7 @@ impl Page {
         Ok(listing.into_page())
     }
 
-    /// Formats the count: `3 messages match`, or `at least 100 messages match`.
+    /// Formats the number of matches as `3 messages match` or `at least 100 messages match`.
     pub fn count_text(&self) -> String {
         let verb = if self.matches == 1 {
             "matches"
@@ -255,7 +259,8 @@ impl Page {
         }
     }
 
-    /// Returns true if [`COLUMN_BEGINS`] applies: the page has columns, and a message without any value for them.
+    /// Returns true if the page has header columns and some message has no value in any of them. The note
+    /// [`COLUMN_BEGINS`] then applies.
     pub fn has_row_without_headers(&self) -> bool {
         let is_bare = |message: &ListedMessage| message.headers.is_empty() && !message.withheld;
         !self.columns.is_empty() && self.messages.iter().any(is_bare)
@@ -265,7 +270,8 @@ impl Page {
     pub fn table(&self, with_interface: bool) -> String {
         let mut headings = vec!["interface".to_owned(), ">sequence".to_owned()];
         headings.extend(["accepted", "outcome"].map(str::to_owned));
-        // The space keeps a header's name that starts with `>` from being read as an alignment.
+        // A heading that starts with `>` is right-aligned. Prefix a space so that a header name is not mistaken for
+        // that marker.
         let titles = self.columns.iter().map(|column| column.title.as_str());
         headings.extend(titles.map(|title| {
             if title.starts_with('>') {
@@ -294,7 +300,7 @@ impl Page {
         grid(&pick(&headings), rows.iter().map(pick))
     }
 
-    /// Formats the page as a file. Its last rows, which have only one cell, say what it leaves out.
+    /// Formats the page as a spreadsheet file. Single-cell rows at the end note what the file omits.
     pub fn file(&self, format: Format) -> Vec<u8> {
         let titles = self.columns.iter().map(|column| column.title.as_str());
         let mut headings = vec!["Interface", "Sequence", "Accepted", "Outcome"];
@@ -313,7 +319,7 @@ impl Page {
         format.file(&headings, rows.chain(notes))
     }
 
-    /// The cells that a table and a file share.
+    /// Returns the cells of a message that appear in both the terminal table and the exported file.
     fn cells(&self, message: &ListedMessage, time: fn(u64) -> String) -> Vec<String> {
         let mut cells = vec![
             message.interface.clone(),

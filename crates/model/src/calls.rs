@@ -1,20 +1,21 @@
-//! Calls to the cluster: making many, a bounded number at a time, and reporting how they ended.
+//! Helpers for making many calls to the cluster with bounded concurrency, and for reporting their outcomes.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
-/// The feature level from which `ChangeInterfaces` holds and resumes deliveries.
+/// The lowest feature level at which `ChangeInterfaces` can hold and resume deliveries.
 const BATCH_LEVEL: u32 = 8;
 
-/// Returns true if there are several holds or resumptions, and the cluster is known to take them in batches.
+/// Returns true if `count` holds or resumes should be batched: there is more than one, and the cluster is known to
+/// support batches.
 pub(crate) async fn go_in_batches(admin: &Admin, count: usize) -> bool {
     count > 1 && matches!(admin.has_level(BATCH_LEVEL).await, Ok(true))
 }
 
-/// Makes the calls `0..count`, and passes each result to `record`. No call starts once that has returned true. Returns
-/// the number of calls that were not started.
+/// Makes the calls `0..count`, at most `in_flight_max` at a time, and passes each index and result to `record`. Once
+/// `record` returns true, no further call starts. Returns the number of calls that were never started.
 pub(crate) async fn run<F: Future>(
     count: usize,
     in_flight_max: usize,
@@ -39,7 +40,8 @@ pub(crate) async fn run<F: Future>(
     }
 }
 
-/// Makes the calls `0..count`, and returns the first error. No call starts after an error for which `stops` is true.
+/// Makes the calls `0..count`, at most `in_flight_max` at a time, and returns the first error. No call starts after an
+/// error for which `stops` returns true.
 pub(crate) async fn first_error<T, F: Future<Output = Result<T, CallError>>>(
     count: usize,
     in_flight_max: usize,
@@ -56,13 +58,13 @@ pub(crate) async fn first_error<T, F: Future<Output = Result<T, CallError>>>(
     first.map_or(Ok(()), Err)
 }
 
-/// Returns true if calls about other interfaces would fail in the same way.
+/// Returns true if calls for other interfaces would fail in the same way, so that a bulk operation should stop.
 pub(crate) fn is_futile(error: &CallError) -> bool {
-    // A quarantined interface is refused temporarily too, but says nothing about the others.
+    // Quarantine is also reported as a transient error, but affects only one interface.
     !matches!(error, CallError::Refused(_)) && error.refusal().reason != Reason::Quarantined
 }
 
-/// Formats the counts that are not 0 as the end of a sentence: `; 2 failed; 5 not attempted`.
+/// Formats the nonzero counts as the end of a sentence, such as `; 2 failed; 5 not attempted`.
 pub(crate) fn other_outcomes(counts: &[(u64, &str)]) -> String {
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     counts
@@ -70,7 +72,7 @@ pub(crate) fn other_outcomes(counts: &[(u64, &str)]) -> String {
         .collect()
 }
 
-/// Turns a failure that the client has found into a refusal, which is then reported like one from a node.
+/// Wraps a failure that was detected on the client side as a refusal, so that it is reported like a node's refusal.
 pub fn refused(failure: Failure) -> CallError {
     CallError::Refused(Box::new(failure.to_status().into()))
 }

@@ -1,4 +1,5 @@
-//! Changes to many interfaces: plans them from a file or an edit, checks them against the cluster, and makes them.
+//! Bulk changes to interfaces: plans them from a declaration file or an edit, checks them against the cluster, and
+//! applies them.
 
 mod call;
 mod losses;
@@ -25,59 +26,63 @@ use ordo_wire::units::counted;
 use crate::declarations::{Declaration, Declarations};
 use crate::{settings, stages};
 
-/// Goes with a change that would open an interface which is switched back.
+/// The warning for a change that tries to open an interface which is switched back.
 pub const STAYS_SWITCHED_BACK: &str =
     "it stays switched back, and accepts no messages until `ordo interface switch-over`";
 
-/// Goes with a declaration that does less than the option of the same name.
+/// The warning for a declaration with `hold_key`, which covers fewer failures than the command-line option
+/// `--hold-key`.
 const KEYS_HELD_IN_STAGES_ONLY: &str = "hold_key in a file covers only failures in stages, so later messages of a key overtake one \
      that the receiver rejects; for what --hold-key does, also set on_failure = \"hold key\" for each destination \
      (destination.NAME.on_failure)";
 
-/// Goes with an interface that pruning would otherwise delete.
+/// The warning for an interface that is exempt from pruning because a program manages it.
 const MANAGED: &str = "a program needs it (managed_by, or a name under jms-bridge/), so it is not pruned; `ordo interface \
                        delete` removes it";
 
 /// Whether an interface accepts and processes messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It does both.
+    /// The interface accepts and processes messages.
     Open,
-    /// It does neither.
+    /// The interface neither accepts nor processes messages.
     Paused,
-    /// It only finishes those that it has.
+    /// The interface accepts no new messages, but finishes processing the existing ones.
     Draining,
 }
 
 impl State {
-    /// Puts a configuration into this state.
+    /// Sets the `paused` and `draining` flags of `config` to match this state.
     pub fn set(self, config: &mut InterfaceConfig) {
         config.paused = self == Self::Paused;
         config.draining = self == Self::Draining;
     }
 }
 
-/// What a plan may do beyond creating and updating interfaces.
+/// The scope of a change plan, and the destructive actions that the plan is allowed to take.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// Only interfaces whose names start with this are changed.
     pub prefix: String,
-    /// Delete the interfaces that the file does not declare, and that no program manages.
+    /// Whether to delete the interfaces that the file does not declare and that no program manages.
     pub prune: bool,
-    /// Delete interfaces and remove destinations even if they have messages or dead letters.
+    /// Whether to delete interfaces and remove destinations even if they have messages or dead letters.
     pub discard: bool,
-    /// Allow updates that release messages which are held for an operator.
+    /// Whether to allow updates that release messages which are held for an operator.
     pub release_held: bool,
-    /// Change stages even if there are messages or dead letters, which keep theirs.
+    /// Whether to allow changing the stages of an interface that has messages or dead letters. Those keep their old
+    /// stages.
     pub live: bool,
-    /// Reset the settings that a file omits even if that deletes stored data.
+    /// Whether to reset the settings that a file omits to their defaults, even if that deletes stored data.
     pub reset_omitted: bool,
-    /// The cluster deletes kept payloads when destinations are removed or reordered. See [`Options::for_cluster`].
+    /// True if the cluster is below feature level 3, where removing or reordering destinations deletes the retained
+    /// payloads. See [`Options::for_cluster`].
     pub is_below_level_3: bool,
 }
 
 impl Options {
-    /// Reads the cluster's feature level, if that decides what one of the `current` interfaces can lose.
+    /// Sets `is_below_level_3` from the cluster's feature level. The cluster is queried only if one of the `current`
+    /// interfaces retains payloads.
     pub async fn for_cluster(
         mut self,
         admin: &Admin,
@@ -92,44 +97,48 @@ impl Options {
     }
 }
 
-/// Changes that are yet to be made. Each update names the configuration version that it is based on, so it fails if
-/// someone else has changed the interface since.
+/// Planned changes to interfaces. Each update carries the configuration version that it is based on, and fails if
+/// someone else has changed the interface in the meantime.
 #[derive(Debug, Default)]
 pub struct ChangePlan {
     steps: Vec<Step>,
-    /// The names of all interfaces for which an edit was planned.
+    /// The names of all interfaces that the edit was planned for, including those that need no change.
     edited: BTreeSet<String>,
-    /// The interfaces that need no change, and the changes that are known to fail.
+    /// The part of the report that is known at planning time: unchanged interfaces, and changes that are certain to
+    /// fail.
     settled: Report,
-    /// No change is made if the cluster would refuse one. A file describes one state, whereas edits are independent.
+    /// True if a dry run must succeed for every change before any change is made. This applies to a file, which
+    /// describes one desired state, but not to edits, which are independent.
     is_checked_first: bool,
-    /// The instances of the interfaces that are updated or deleted, by name.
+    /// The instance (`ID@INCARNATION`) of each interface to update or delete, by interface name.
     instances: BTreeMap<String, String>,
-    /// The stages that need workers, by the names of the interfaces whose stages change.
+    /// For each interface whose stages change, by name: the stages that will need workers.
     needed_stages: BTreeMap<String, Vec<String>>,
-    /// What is asked for and has no effect, with the names of the interfaces.
+    /// Warnings about requests that have no effect, each mapped to the names of the affected interfaces.
     ignored: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// A file without interfaces is more likely a mistake than a wish to delete all.
+/// The error for pruning with a file that declares no interfaces, which is more likely a mistake than a wish to delete
+/// everything.
 #[derive(Debug, thiserror::Error)]
 #[error("the file declares no interfaces, so pruning would delete all; nothing was changed")]
 pub struct PrunesAll;
 
+/// The planned change to one interface.
 #[derive(Debug)]
 struct Step {
     name: String,
     /// The line of the file that declares the interface.
     line: Option<usize>,
     change: Change,
-    /// What differs, for people.
+    /// Human-readable descriptions of the settings that change.
     differences: Vec<String>,
-    /// What the interface loses, for people.
+    /// Human-readable warnings about data or features that the interface loses.
     warnings: Vec<String>,
 }
 
 impl ChangePlan {
-    /// Plans what makes the `current` interfaces those that a file declares.
+    /// Plans the changes that make the `current` interfaces match the declarations in `file`.
     ///
     /// # Errors
     /// If `options` say to prune, and the file declares nothing.
@@ -172,7 +181,8 @@ impl ChangePlan {
         Ok(plan)
     }
 
-    /// Plans the same edit for each of the `current` interfaces. An error of `edit` is a failure of that interface.
+    /// Plans the same edit for each of the `current` interfaces under the prefix. An error from `edit` is recorded as a
+    /// failure of that interface.
     pub fn edited(
         current: Vec<Interface>,
         options: &Options,
@@ -201,7 +211,7 @@ impl ChangePlan {
         plan
     }
 
-    /// Identifies the changes, and the instances that they are for.
+    /// Returns a fingerprint of the planned changes and of the instances that they apply to.
     pub fn id(&self) -> String {
         crate::instance::plan_id(self.steps.iter().map(|step| {
             let mut encoded = Vec::new();
@@ -217,7 +227,7 @@ impl ChangePlan {
         self.instances.get(&step.name).map_or("", String::as_str)
     }
 
-    /// True if it creates an interface for which the safe preset [is advisable](lacks_preset).
+    /// Returns true if the plan creates an interface for which the safe preset [is advisable](lacks_preset).
     pub fn creates_without_preset(&self) -> bool {
         self.steps.iter().any(|step| match &step.change {
             Change::Create(request) => request.config.as_ref().is_some_and(lacks_preset),
@@ -225,18 +235,18 @@ impl ChangePlan {
         })
     }
 
-    /// The number of changes that it asks the cluster for.
+    /// Returns the number of changes that the plan will send to the cluster.
     pub fn changes(&self) -> usize {
         self.steps.len()
     }
 
-    /// Makes the changes, or with `dry_run` only asks the leader which ones it would refuse. The changes of a file are
-    /// made only if it would refuse none. Otherwise a change that fails does not stop the others. `progress` gets the
-    /// number of changes in each call that has made some.
+    /// Applies the changes, or with `dry_run` only asks the leader which ones would be refused. A plan from a file is
+    /// applied only if no change would be refused. In other plans, a failed change does not stop the rest. After each
+    /// call that is not a dry run, `progress` receives the number of changes in that call.
     ///
     /// # Errors
-    /// If a call fails before any change was made, also for lack of a role. If a later one does, the report has its
-    /// changes and the remaining ones as failures.
+    /// If a call fails before any change was made, including for lack of a role. If a later call fails, the report
+    /// lists that call's changes and all remaining changes as failures.
     pub async fn carry_out(
         &self,
         admin: &Admin,
@@ -305,7 +315,7 @@ impl ChangePlan {
         })
     }
 
-    /// The report for one outcome of each step: `None`, or why it failed.
+    /// Builds the report from one outcome per step: `None` for success, or the reason and text of the failure.
     fn report(&self, dry_run: bool, outcomes: Vec<Option<(Reason, String)>>) -> Report {
         let mut report = Report {
             dry_run,
@@ -394,7 +404,8 @@ impl ChangePlan {
         });
     }
 
-    /// Updates an interface to its declaration, unless that deletes data only because the file omits a setting.
+    /// Plans an update of an existing interface to match its declaration. Records a failure instead if the update would
+    /// delete data only because the file omits a setting, unless `options.reset_omitted` allows that.
     fn redeclare(&mut self, interface: Interface, mut declared: Declaration, options: &Options) {
         if let Some(before) = &interface.config {
             declared.expand_over(before);
@@ -407,7 +418,8 @@ impl ChangePlan {
         for text in declared.start.ignored_by(&interface) {
             self.ignore(&interface, text);
         }
-        // Records that were kept as long as the payloads follow a `keep_payload` that the file shortens.
+        // If records were retained exactly as long as payloads, a file that shortens `keep_payload` is taken to mean
+        // the records too.
         let records_follow = interface.config.as_ref().is_some_and(|before| {
             declared.names("keep_payload_hours")
                 && declared.config.keep_payload_hours < before.keep_payload_hours
@@ -480,7 +492,7 @@ impl ChangePlan {
         let instance = Instance::new(id, interface.incarnation).to_string();
         self.instances.insert(interface.name.clone(), instance);
         let update_mask = mask::between(&before, &config);
-        // Without a mask, a node keeps the current value of an optional field that is absent.
+        // Set absent optional fields explicitly, because a node that gets no update mask keeps their current values.
         config.reset_absent(&before);
         if before.kept_headers.is_some() {
             config.kept_headers.get_or_insert_default();
@@ -554,7 +566,8 @@ fn reset_absent<T: Settings>(parts: &mut [T], before: &[T]) {
     }
 }
 
-/// True if a program needs an interface. Below feature level 5, only its name marks a bridge's lock.
+/// Returns true if a program manages the interface. Below feature level 5, the interface that serves as a JMS bridge's
+/// lock is recognizable only by name.
 fn is_managed(interface: &Interface) -> bool {
     let is_marked = interface
         .config
@@ -563,7 +576,7 @@ fn is_managed(interface: &Interface) -> bool {
     is_marked || interface.name.starts_with("jms-bridge/")
 }
 
-/// True if an interface has no circuit breaker, and is not a program's own.
+/// Returns true if the safe preset is advisable: the interface has no circuit breaker, and no program manages it.
 pub fn lacks_preset(config: &InterfaceConfig) -> bool {
     config.breaker_failures() == 0 && config.managed_by().is_empty()
 }
@@ -582,8 +595,8 @@ fn lets_keys_overtake(config: &InterfaceConfig) -> bool {
         })
 }
 
-/// True if an interface has had messages and still accepts them. It may be empty at the moment, but deleting it would
-/// take its history away while its clients are at work.
+/// Returns true if the interface has had messages and still accepts them. Even if the interface is empty at the moment,
+/// deleting it would discard the history while clients are still using it.
 pub fn is_in_use(interface: &Interface) -> bool {
     let is_closed = interface
         .config
@@ -592,13 +605,13 @@ pub fn is_in_use(interface: &Interface) -> bool {
     !is_closed && !interface.forwarding && messages(interface) > 0
 }
 
-/// The number of sequences that an interface has assigned.
+/// Returns the number of sequences that the interface has assigned.
 fn messages(interface: &Interface) -> u64 {
     let before_first = interface.first_sequence.saturating_sub(1);
     interface.last_sequence.saturating_sub(before_first)
 }
 
-/// The number of sequences that the slowest destination has not acknowledged.
+/// Returns the number of sequences that the slowest destination has not acknowledged.
 pub fn undelivered(interface: &Interface) -> u64 {
     let checkpoints = interface
         .destinations

@@ -1,4 +1,4 @@
-//! The cluster and its nodes.
+//! The status of the cluster and its nodes, assembled from the responses of all nodes.
 
 mod ask;
 mod backup;
@@ -33,7 +33,7 @@ use utoipa::ToSchema;
 use super::{bytes, span, unless_zero, uuid, word};
 use crate::now_ms;
 
-/// Answers of all nodes that were asked, by address.
+/// Each queried node's status response or error text, by address.
 pub type Answers = BTreeMap<String, Result<proto::GetClusterStatusResponse, String>>;
 
 /// The cluster, as a quorum of its nodes sees it.
@@ -179,7 +179,8 @@ pub struct Room {
     pub disk_log_bytes: Option<u64>,
 }
 
-/// The problem of two members whose states differ at the same log index, if hashes were asked for.
+/// Returns a problem if two members report different state hashes at the same log index. Hashes are present only if
+/// they were requested.
 fn different_hashes(nodes: &[Member]) -> Option<proto::ClusterProblem> {
     let hashed = || {
         nodes.iter().filter_map(|node| {
@@ -202,11 +203,12 @@ fn different_hashes(nodes: &[Member]) -> Option<proto::ClusterProblem> {
 }
 
 impl Status {
-    /// Summarizes the answers: the view of the leader that a quorum confirms. `named` are the addresses given by the
-    /// caller.
+    /// Builds the status from the nodes' responses, preferring the view of a leader that a quorum confirms. `named`
+    /// holds the addresses that the caller supplied.
     pub fn new(named: &[String], answers: Answers) -> Self {
         let answers = reported::typed(&answers);
-        // Nodes from before a restore may still have a quorum. Those of version 0.1 report no incarnation.
+        // Use only the newest incarnation that is not superseded, because nodes from before a restore may still form a
+        // quorum. Nodes of version 0.1 report no incarnation.
         let all = || answers.values().flatten();
         let members = all().filter(|answer| !answer.nodes.is_empty());
         let foremost = members.max_by_key(|answer| precedence(answer));
@@ -255,7 +257,7 @@ impl Status {
         } else {
             None
         };
-        // Of an older and a newer node that say the same, the one that names a kind counts.
+        // If an older and a newer node report the same text, keep the report that has a kind.
         problems.sort_by(|a, b| a.text.cmp(&b.text).then(b.kind.cmp(&a.kind)));
         problems.dedup_by(|a, b| a.text == b.text);
         let applied = nodes.iter().filter_map(|node| node.own.as_ref());
@@ -291,7 +293,8 @@ impl Status {
         }
     }
 
-    /// The members' numbers and client addresses; an error for one that does not answer at its address.
+    /// Returns each member's node id with its public address, or with the reason why the member does not respond at
+    /// that address.
     pub fn members(&self) -> impl Iterator<Item = (u64, Result<&str, &str>)> {
         self.nodes.iter().map(|node| {
             let address = match (&node.own, &node.unreachable) {
@@ -303,7 +306,7 @@ impl Status {
         })
     }
 
-    /// Status if no node that answers is a member of a cluster.
+    /// Builds the status for the case that no responding node is a member of a cluster.
     fn not_initialized(named: &[String], answers: &Answers) -> Self {
         let silent = named.iter().filter_map(|address| {
             let error = answers.get(address)?.as_ref().err()?;
@@ -343,12 +346,14 @@ fn is_superseded(answer: &proto::GetClusterStatusResponse) -> bool {
     kinds.any(|kind| kind == ClusterProblemKind::Superseded)
 }
 
-/// Orders the nodes of several clusters. After a recovery is undone, the higher incarnation is the superseded one.
+/// Returns a sort key for choosing among nodes of different clusters: a cluster that is not superseded wins, then the
+/// higher incarnation. The incarnation alone is not enough, because after a recovery is undone the higher incarnation
+/// is the superseded one.
 fn precedence(answer: &proto::GetClusterStatusResponse) -> (bool, u32) {
     (!is_superseded(answer), answer.incarnation.max(1))
 }
 
-/// A problem for each node that belongs to the cluster from before a restore, or to one that was abandoned.
+/// Returns a problem text for each node that belongs to a cluster from before a restore, or to an abandoned cluster.
 fn old_nodes<'a>(
     answers: &'a Answers,
     newest: &'a proto::GetClusterStatusResponse,
@@ -379,7 +384,7 @@ impl Member {
         let public = &node.public_address;
         let peer = &node.peer_address;
         let mut role = word(node.role().as_str_name(), "NODE_ROLE_");
-        // Without a confirmation, it is only one node's word who leads or is about to.
+        // Without a quorum's confirmation, a leader or candidate role is only one node's claim, so do not show it.
         if !confirmed && matches!(node.role(), NodeRole::Leader | NodeRole::Candidate) {
             role = "follower".to_owned();
         }
@@ -396,7 +401,7 @@ impl Member {
                 role = "elsewhere".to_owned();
                 (None, None)
             }
-            // A version that does not report its storage id is taken at its word.
+            // Older versions do not report a storage id, and are assumed to have the right data directory.
             Ok(own) if !own.storage_id.is_empty() && own.storage_id != node.storage_id => {
                 let first = if own.nodes.is_empty() {
                     "Run"
@@ -412,19 +417,20 @@ impl Member {
                 (None, None)
             }
             Ok(mut own) => {
-                // The node's clock decides when its certificates expire.
+                // Judge certificate expiry by the node's own clock, if it reports one.
                 let at_ms = Some(own.wall_clock_ms).filter(|ms| *ms > 0);
                 security = own
                     .security
                     .take()
                     .map(|wire| NodeSecurity::new(id, wire, at_ms.unwrap_or_else(now_ms)));
                 problems.extend(reported::problems(&own));
-                // The node's own answer is newer than what others have received from it.
+                // Prefer the node's own response, which is fresher than what other nodes have heard from it.
                 let itself = own.nodes.iter().find(|node| node.node_id == id);
                 capacity = itself.and_then(|node| node.room).or(capacity);
                 diverged_index = itself.map_or(diverged_index, |node| node.diverged_index);
                 level_max = match (own.feature_level_max, level_max) {
-                    // Only other nodes can tell the first release from the later ones of version 0.1.
+                    // A node of version 0.1 reports no maximum level. Only its peers can tell the first release, which
+                    // supports level 1, from later 0.1 releases.
                     (0, 1) => 1,
                     (0, _) => LEVEL_OF_0_1,
                     (reported, _) => reported,
@@ -470,7 +476,8 @@ impl From<&proto::NodeRoom> for Room {
 }
 
 impl Room {
-    /// Formats as `12.0 GiB of disk left, 300.0 MiB of memory used`; if one is short, only that one.
+    /// Formats the node's capacity as `disk 12.0 GiB free, memory 300.0 MiB used`. If disk or memory is low, returns
+    /// only a warning about that resource.
     pub fn sentence(&self) -> String {
         if let Some(free) = self
             .disk_free_bytes
@@ -544,7 +551,7 @@ impl Row for Member {
     ];
 
     fn cells(&self) -> Vec<String> {
-        // Unknown if the node was not asked, or did not answer.
+        // Show a dash if the node was not queried or did not respond.
         let own = |value: fn(&Own) -> String| {
             self.own
                 .as_ref()

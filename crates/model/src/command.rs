@@ -1,9 +1,9 @@
-//! Command lines that are shown to people, quoted for a POSIX shell.
+//! Builds the command lines that are suggested to operators, quoted for a POSIX shell.
 
 use ordo_format::values::shell_word;
 
-/// Formats a command about an interface, whose name may look like an option. `arguments` are the positional ones after
-/// the name. They and `options` are each empty or begin with a space.
+/// Formats an `ordo` command for one interface. A name that starts with `-` is placed after `--`. `arguments` holds the
+/// positional arguments that follow the name. `arguments` and `options` must each be empty or begin with a space.
 pub fn about(command: &str, interface: &str, arguments: &str, options: &str) -> String {
     let name = shell_word(interface);
     if interface.starts_with('-') {
@@ -13,7 +13,7 @@ pub fn about(command: &str, interface: &str, arguments: &str, options: &str) -> 
     }
 }
 
-/// Formats an option after a space; empty for an empty value.
+/// Formats ` --name value`, with a leading space, or returns an empty string if `value` is empty.
 pub fn option(name: &str, value: &str) -> String {
     match value.chars().next() {
         None => String::new(),
@@ -22,7 +22,8 @@ pub fn option(name: &str, value: &str) -> String {
     }
 }
 
-/// The options of `ordo delivery resume` that end only the operator holds with a reason, which may be empty.
+/// Returns the options that make `ordo delivery resume` end only the operator holds with exactly this reason, which may
+/// be empty.
 pub fn hold_with(reason: &str) -> String {
     match reason {
         "" => " --operator-holds --reason=".to_owned(),
@@ -30,7 +31,7 @@ pub fn hold_with(reason: &str) -> String {
     }
 }
 
-/// The option that selects the interfaces with a prefix.
+/// Returns the option that selects the interfaces under `prefix`: `--prefix`, or `--all` if the prefix is empty.
 pub(crate) fn scope(prefix: &str) -> String {
     match prefix {
         "" => " --all".to_owned(),

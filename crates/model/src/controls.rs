@@ -1,4 +1,5 @@
-//! Operator holds and switches of many interfaces: first a plan that records what was read, then its execution.
+//! Bulk controls of interfaces: placing and ending operator holds, switching back and over, and setting first
+//! sequences. A plan first records the state that was read, and is then executed.
 
 mod batches;
 mod newcomers;
@@ -20,46 +21,47 @@ use crate::names::Names;
 use crate::resume::{CALLS_MAX, FAILURES_MAX, PlanError, selected};
 use crate::{changes, instance, query};
 
-/// The feature level that brings all controls.
+/// The lowest feature level that supports operator holds, first sequences and switching.
 const LEVEL: u32 = 4;
-/// The feature level from which a destination has one hold for each reason.
+/// The lowest feature level at which a destination can have several operator holds, one per reason.
 const LEVEL_OF_REASONS: u32 = 5;
 
 const HELD_OTHERWISE: &str = "held for another reason";
 
-/// What to do with each selected interface.
+/// The action to apply to each selected interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
-    /// Put an operator hold on its destinations.
+    /// Place an operator hold on the interface's destinations.
     Hold {
-        /// Shown with the hold; may be empty.
+        /// The reason to display with the hold; may be empty.
         reason: String,
     },
-    /// End its operator holds, and no other hold or pause.
+    /// End the interface's operator holds. Other kinds of hold, and pauses, are unaffected.
     EndHold {
-        /// Only the holds with exactly this reason; `None` for all.
+        /// End only the holds with exactly this reason; `None` ends all.
         reason: Option<String>,
     },
-    /// Mark it as belonging to another system.
+    /// Mark the interface as switched back, so that new messages belong to another system.
     SwitchBack,
-    /// Clear that mark, which holds its destinations.
+    /// Clear the switched-back mark. This also places a hold on the interface's destinations.
     SwitchOver,
-    /// Set its first sequence to [`PlannedControl::first_sequence`].
+    /// Set the interface's first sequence to [`PlannedControl::first_sequence`].
     SetFirstSequence,
 }
 
-/// Which interfaces and destinations are meant. Every field that is not empty has to match.
+/// Selects the interfaces and destinations for a control. Every nonempty field must match.
 #[derive(Clone, Debug, Default)]
 pub struct ControlSelection {
-    /// The name of one interface. It replaces the prefix and the problem.
+    /// The name of a single interface. Overrides `prefix` and `problem_id`.
     pub interface: Option<String>,
-    /// The prefix of the interfaces' names.
+    /// Only interfaces whose names start with this prefix.
     pub prefix: String,
-    /// The interfaces' names. They replace the prefix and the problem.
+    /// An explicit list of interface names, used instead of `prefix` and `problem_id`.
     pub names: Option<Names>,
-    /// The id of a problem. If that is at a destination, only this destination is meant.
+    /// Only the interfaces affected by the problem with this id. If the problem concerns a destination, only that
+    /// destination is selected.
     pub problem_id: String,
-    /// The name of a destination. Switches are about whole interfaces.
+    /// Only the destination with this name; empty for all. Switching back or over always applies to whole interfaces.
     pub destination: String,
 }
 
@@ -160,7 +162,7 @@ pub struct ControlFailure {
 }
 
 impl Control {
-    /// What is done to a number of interfaces, in the infinitive and in the past.
+    /// Returns the verb phrase for this control as `[infinitive, past tense]`, to be followed by a count of interfaces.
     pub const fn verbs(&self) -> [&'static str; 2] {
         match self {
             Self::Hold { .. } => ["hold delivery on", "held delivery on"],
@@ -171,8 +173,9 @@ impl Control {
         }
     }
 
-    /// Refuses once what the cluster would refuse for every interface, so that a dry run shows it too. Returns true if
-    /// a new hold is added to those that a destination has.
+    /// Checks up front for errors that the cluster would return for every interface, so that a dry run reports them
+    /// too. Returns true if the cluster lets a destination have several holds, so that a new hold is added to the
+    /// existing ones.
     pub(crate) async fn check(&self, admin: &Admin) -> Result<bool, CallError> {
         if let Self::Hold { reason } = self
             && reason.len() > HOLD_REASON_BYTES_MAX
@@ -186,7 +189,8 @@ impl Control {
             return Ok(false);
         }
         let level = admin.cluster_status().await?.feature_level;
-        // Below the level there is no mark to clear.
+        // Switching over needs no check: below this feature level no interface can be switched back, so there is
+        // nothing to do.
         if level < LEVEL && *self != Self::SwitchOver {
             let text = format!(
                 "operator holds, first sequences and switches need feature level {LEVEL}; upgrade all nodes, then run `ordo cluster \
@@ -198,7 +202,7 @@ impl Control {
     }
 }
 
-/// Reads the selected interfaces, and plans a control for those that need it. It changes nothing.
+/// Reads the selected interfaces and plans the control for those that need it. Changes nothing.
 pub async fn plan(
     admin: &Admin,
     mut control: Control,
@@ -234,7 +238,7 @@ pub async fn plan(
         }
         interfaces
     };
-    // The reads above have found the leader, whose feature level is current.
+    // Check only now, because the reads above have located the leader, whose feature level is up to date.
     let are_holds_added = control.check(admin).await?;
     let mut plan = ControlPlan::of(control, &interfaces, destination, are_holds_added)?;
     plan.selected = Names(
@@ -298,7 +302,8 @@ impl ControlPlan {
                 "no selected interface has a destination {destination:?}"
             )));
         }
-        // The turn of a destination without a hold rises with each automatic retry.
+        // Include the turn in the plan id only when ending holds. Without a hold, each automatic retry raises the turn,
+        // which would invalidate the plan.
         let plan_id = instance::plan_id(planned.iter().map(|interface| {
             let places = interface.destinations.iter();
             let places = places.map(|at| {
@@ -339,14 +344,14 @@ impl ControlPlan {
         })
     }
 
-    /// Number of interfaces that cannot be changed.
+    /// Returns the number of planned interfaces that cannot be changed.
     pub fn refused(&self) -> u64 {
         let all = self.interfaces.iter();
         all.filter(|interface| !interface.refusal.is_empty())
             .count() as u64
     }
 
-    /// Describes it for people.
+    /// Describes what the plan would do, in a human-readable sentence.
     pub fn sentence(&self) -> String {
         let [verb, _] = self.control.verbs();
         let refused = self.refused();
@@ -359,8 +364,8 @@ impl ControlPlan {
         format!("would {verb} {count}{others}")
     }
 
-    /// Changes each interface that is still the instance that was read. It goes on after a refusal, and stops if the
-    /// cluster does not answer.
+    /// Applies the control to each planned interface, provided that it is still the instance that was read. Continues
+    /// after a refusal, but stops if the cluster does not respond.
     pub async fn run(&self, admin: &Admin) -> ControlOutcome {
         let [_, done] = self.control.verbs();
         let mut outcome = ControlOutcome {
@@ -402,7 +407,7 @@ impl ControlPlan {
             }
             Control::EndHold { .. } => {
                 for at in &planned.destinations {
-                    // The turn says that the destination has the holds that were read.
+                    // Passing the turn ensures that the destination still has exactly the holds that were read.
                     let turn = Some(at.turn);
                     if at.has_others {
                         admin
@@ -428,7 +433,7 @@ impl ControlPlan {
     }
 }
 
-/// What keeps an interface from being switched back, as far as its description shows.
+/// Returns the reason why the interface cannot be switched back, as far as its fetched state shows; `None` if it can.
 fn why_not_back(interface: &proto::Interface) -> Option<String> {
     if !interface
         .config
@@ -448,7 +453,7 @@ fn why_not_back(interface: &proto::Interface) -> Option<String> {
 }
 
 impl PlannedDestination {
-    /// Also returns true if the control changes the destination.
+    /// Plans the control for one destination. The boolean is true if the control would change the destination.
     fn of(
         state: &proto::DestinationState,
         control: &Control,
@@ -486,7 +491,7 @@ impl PlannedDestination {
 }
 
 impl ControlOutcome {
-    /// Counts a result. Returns true if further calls would be futile.
+    /// Records the result for one interface. Returns true if further calls would fail too.
     fn record(&mut self, planned: &PlannedControl, result: Result<(), CallError>) -> bool {
         let Err(error) = result else {
             self.changed += 1;
@@ -509,7 +514,7 @@ impl ControlOutcome {
         is_futile
     }
 
-    /// Describes it for people.
+    /// Summarizes the outcome in a human-readable sentence.
     pub fn sentence(&self) -> String {
         let others = calls::other_outcomes(&[
             (self.failed, "failed"),
@@ -526,7 +531,7 @@ impl ControlOutcome {
         }
     }
 
-    /// Describes the holds that have ended, in one line for each reason.
+    /// Returns one line per reason, with the number of holds that were ended.
     pub fn ended_lines(&self) -> impl Iterator<Item = String> {
         let line = |(reason, count): (&String, &u64)| {
             format!("ended {} {}", counted(*count, "hold"), with_reason(reason))
@@ -535,7 +540,7 @@ impl ControlOutcome {
     }
 }
 
-/// Names the reason of a hold, as the end of a sentence.
+/// Formats a hold's reason as the end of a sentence: `with the reason "..."` or `without a reason`.
 pub fn with_reason(reason: &str) -> String {
     match reason {
         "" => "without a reason".to_owned(),

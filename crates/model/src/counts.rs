@@ -1,4 +1,4 @@
-//! Numbers of messages by hour or day, in a time zone.
+//! Message counts per hour or day, in a given time zone.
 
 use jiff::civil::Date;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -89,7 +89,8 @@ pub struct MessageCount {
 }
 
 impl CountQuery {
-    /// Counts the messages. With `is_local`, the default zone is that of this machine.
+    /// Counts the messages in each period. The default time zone is this machine's if `is_local` is set, and otherwise
+    /// UTC.
     pub async fn run(&self, admin: &Admin, is_local: bool) -> Result<MessageCounts, CallError> {
         let zone = match self.zone.trim() {
             "" if is_local => match (TimeZone::try_system(), std::env::var("TZ")) {
@@ -169,7 +170,7 @@ impl CountQuery {
         })
     }
 
-    /// The start of each period, and the end of the last one.
+    /// Returns the start of each period, followed by the end of the last period.
     fn boundaries(&self, now: &ZonedDateTime) -> Result<Vec<ZonedDateTime>, CallError> {
         let day = |field, text: &str, default| match text.trim() {
             "" => Ok(default),
@@ -209,7 +210,8 @@ impl CountQuery {
     }
 }
 
-/// Prefers the machine's rules, which may be newer. Some systems leave out older names, such as `Asia/Calcutta`.
+/// Looks up a time zone in the system's database, which may be newer, and then in the bundled database. Some systems
+/// omit older names, such as `Asia/Calcutta`.
 fn zone_named(field: &'static str, name: &str) -> Result<TimeZone, CallError> {
     TimeZone::get(name)
         .or_else(|_| TimeZoneDatabase::bundled().get(name))
@@ -224,9 +226,9 @@ fn invalid(field: &str, value: &str, allowed: &str) -> CallError {
 }
 
 impl MessageCounts {
-    /// The periods as a file for a spreadsheet.
+    /// Formats the periods as a CSV file.
     pub fn csv(&self) -> Vec<u8> {
-        /// Released columns keep their positions.
+        /// Index of the `zone` column. It is not last because columns from earlier releases must keep their positions.
         const ZONE_COLUMN: usize = 5;
         let headings = MessageCount::HEADINGS.iter();
         let mut headings: Vec<_> = headings

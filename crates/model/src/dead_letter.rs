@@ -1,4 +1,4 @@
-//! Dead letters.
+//! Views of a single dead letter, and of the effect of redriving it.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ impl DeadLetterRow {
         }
     }
 
-    /// Describes the failure: "attempts in enrich", "delivery rejected at lab".
+    /// Describes the cause and place of the failure, such as "attempts in enrich" or "delivery rejected at lab".
     fn failed(&self) -> String {
         let cause = self.cause.replace('_', " ");
         if self.parked {
@@ -242,7 +242,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    /// Chooses the form for these bytes.
+    /// Encodes the payload as text if it is valid UTF-8, and otherwise as base64.
     pub fn of(payload: &[u8]) -> Self {
         match std::str::from_utf8(payload) {
             Ok(text) => Self::Text(text.to_owned()),
@@ -258,7 +258,7 @@ impl std::fmt::Debug for Payload {
 }
 
 impl DeadLetter {
-    /// Converts a node's answer.
+    /// Converts a node's response, including the payload only if `with_payload` is set.
     pub fn new(wire: proto::GetDeadLetterResponse, with_payload: bool) -> Self {
         Self {
             row: DeadLetterRow::new(wire.dead_letter.unwrap_or_default(), wire.withheld),

@@ -1,4 +1,4 @@
-//! Dead letters across interfaces: their groups, their list, and bulk actions.
+//! Dead letters across interfaces: grouping, listing, and bulk redrive or discard.
 
 mod plan;
 
@@ -20,18 +20,18 @@ use super::names::Names;
 use super::reasons::{self, ExactReason};
 use super::{DeadLetterRow, time, word};
 
-/// Most groups in a summary.
+/// Maximum number of groups in a summary.
 const GROUPS_MAX: usize = 100;
-/// Most dead letters that are read to count the exact reasons of several groups.
+/// Maximum number of dead letters to scan for their exact reasons, unless the filter names a single group.
 const READ_FOR_REASONS_MAX: u64 = 5_000;
-/// Exact reasons that a table of several groups shows for each.
+/// Maximum number of exact reasons shown per group in a table with several groups.
 const REASONS_SHOWN_MAX: usize = 5;
 
-/// Applies to a key hold that is resolved from the original.
+/// The warning that is shown when a key hold is resolved by restarting the failed message from its original.
 pub const PARKED_KEEP_RESULTS: &str = "The parked messages of this key do not pass the stages again. If the same fault \
                                        has affected them, repair them with `ordo resend --reprocess`.";
 
-/// The edit that starts a message from its original, at the first stage.
+/// Returns the edit that restarts a message at the first stage with its original payload and headers.
 pub fn from_original() -> proto::MessageEdit {
     proto::MessageEdit {
         from_original: true,
@@ -39,21 +39,21 @@ pub fn from_original() -> proto::MessageEdit {
     }
 }
 
-/// Which dead letters are meant. The default is all that the caller may see.
+/// Selects dead letters across interfaces. The default selects all that the caller may see.
 #[derive(Clone, Default)]
 pub struct Selection {
     /// Only interfaces whose names start with this.
     pub prefix: String,
-    /// Only this interface. Not together with `prefix`.
+    /// Only the interface with this name. Mutually exclusive with `prefix`.
     pub interface: String,
-    /// Only the interfaces with these names. Not together with `interface` or `prefix`.
+    /// Only the interfaces with these names. Mutually exclusive with `interface` and `prefix`.
     pub names: Option<Names>,
-    /// Every field that is set has to match.
+    /// Conditions on the dead letters themselves. Every field that is set must match.
     pub filter: DeadLetterFilter,
 }
 
 impl std::fmt::Debug for Selection {
-    // The filter may have a key.
+    // Omit the filter, which may contain a message key, such as a patient id.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Selection")
             .field("prefix", &self.prefix)
@@ -137,7 +137,8 @@ pub struct Page {
 }
 
 impl Selection {
-    /// Leaves out what has failed since the dry run that printed a plan's id.
+    /// Excludes the dead letters that failed after the dry run that produced `plan_id`. The id encodes that cutoff
+    /// time.
     #[must_use]
     pub fn until_preview(mut self, plan_id: Option<&str>) -> Self {
         if let Some((_, before)) = plan_id.and_then(crate::instance::time_range_of)
@@ -148,14 +149,14 @@ impl Selection {
         self
     }
 
-    /// Counts the dead letters in at most `calls_max` calls. One is usually enough, unless the filter has a time, a key, a
-    /// reason or a sequence: then each call reads up to 20,000 dead letters.
+    /// Counts the selected dead letters, in at most `calls_max` calls. One call is usually enough. If the filter has a
+    /// time, key, reason or sequence, the node must scan the dead letters, up to 20,000 per call.
     pub async fn summarize(&self, admin: &Admin, calls_max: usize) -> Result<Summary, CallError> {
         self.count(admin, false, calls_max).await
     }
 
-    /// Adds to a summary of this selection the exact reasons within its groups, in at most `calls_max` calls. Each reads
-    /// up to 20,000 dead letters.
+    /// Adds each group's exact reasons to `summary`, which must be a summary of this selection. Makes at most
+    /// `calls_max` calls, each of which scans up to 20,000 dead letters.
     pub async fn count_reasons(
         &self,
         admin: &Admin,
@@ -164,7 +165,7 @@ impl Selection {
     ) -> Result<(), CallError> {
         let is_affordable =
             !self.filter.group.is_empty() || summary.dead_letters <= READ_FOR_REASONS_MAX;
-        // Each query by key leaves an audit row.
+        // Skip this second query if the filter has a key, because each query by key writes an audit row.
         if is_affordable
             && self.filter.key.is_empty()
             && summary.groups.iter().any(|group| !group.is_exact)
@@ -208,7 +209,8 @@ impl Selection {
         Ok(summary)
     }
 
-    /// Lists about `limit` dead letters from `cursor` on, in at most `calls_max` calls. The first cursor is empty.
+    /// Lists about `limit` dead letters starting at `cursor`, in at most `calls_max` calls. Pass an empty cursor for
+    /// the first page.
     pub async fn page(
         &self,
         admin: &Admin,
@@ -251,7 +253,7 @@ impl Selection {
 }
 
 impl Summary {
-    /// Formats the groups, each followed by its exact reasons if it has several.
+    /// Formats the groups as a table. A group with several exact reasons is followed by a row for each.
     pub fn table(&self) -> String {
         let shown_max = match self.groups.len() {
             1 => reasons::LISTED_MAX,
@@ -277,10 +279,12 @@ impl Summary {
         table(&lines)
     }
 
-    /// Distributes the groups of a count by exact reason, which are in order of their sizes.
+    /// Attaches exact reasons to the groups that they belong to. `parts` is the result of a count by exact reason,
+    /// largest first.
     fn add_reasons(&mut self, parts: &[DeadLetterGroup]) {
         for group in self.groups.iter_mut().filter(|group| !group.is_exact) {
-            // Nodes before version 0.3 return whole groups.
+            // Nodes before version 0.3 cannot count by reason and return whole groups, whose ids do not match this
+            // prefix.
             let prefix = format!("{}{}", group.id, reason_id::SEPARATOR);
             let own = parts.iter().filter(|part| part.id.starts_with(&prefix));
             let own = own.take(reasons::LISTED_MAX).map(|part| ExactReason {
@@ -331,7 +335,7 @@ impl Summary {
                     is_exact: false,
                     reasons: Vec::new(),
                     dead_letters: part.dead_letters,
-                    // A page does not count the interface that it continues.
+                    // A page's count omits an interface that is continued from the previous page, so it may be 0.
                     interfaces: part.interfaces.max(1),
                     first_failed_at_ms: part.first_failed_at_ms,
                     last_failed_at_ms: part.last_failed_at_ms,
@@ -353,12 +357,13 @@ impl Summary {
 }
 
 impl DeadLetterGroup {
-    /// Its reason, or words that mark it as an example.
+    /// Returns the group's reason, marked as an example if the dead letters' reasons may differ.
     pub fn description(&self) -> String {
         reasons::describe(&self.reason, self.is_exact, self.reasons.len())
     }
 
-    /// Its most frequent exact reasons, and the number of dead letters beyond them; 0 if there are no such reasons.
+    /// Returns up to `shown_max` of the most frequent exact reasons, and the number of dead letters with other reasons.
+    /// That number is 0 if no exact reasons were counted.
     pub fn split(&self, shown_max: usize) -> (&[ExactReason], u64) {
         let shown = &self.reasons[..self.reasons.len().min(shown_max)];
         match shown.iter().map(|reason| reason.count).sum::<u64>() {
@@ -368,7 +373,7 @@ impl DeadLetterGroup {
     }
 }
 
-/// A row of the table of groups.
+/// A preformatted row in the table of dead letter groups: either a group or one of its exact reasons.
 struct Line(Vec<String>);
 
 impl Row for Line {
@@ -409,7 +414,7 @@ impl Row for DeadLetterGroup {
     }
 }
 
-/// A dead letter in a list that spans interfaces.
+/// A dead letter row with an additional interface column, for lists that span interfaces.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub struct RowWithInterface(pub DeadLetterRow);

@@ -1,5 +1,5 @@
-//! Files that declare interfaces, in TOML or CSV. Both formats are read into the same entries of key and text, which
-//! are then checked as a node would check them.
+//! Reads files that declare interfaces, in TOML or CSV. Both formats are parsed into the same key-value entries, which
+//! are then validated by the rules that a node applies.
 
 mod csv_file;
 mod errors;
@@ -27,7 +27,7 @@ use utoipa::ToSchema;
 
 use crate::settings::{self, Key, preset, value};
 
-/// Most interfaces in one file.
+/// Maximum number of interfaces in one file.
 const INTERFACES_MAX: usize = 250_000;
 
 /// The format of a file of interfaces.
@@ -41,36 +41,36 @@ pub enum Format {
     Csv,
 }
 
-/// The contents of a valid file.
+/// The contents of a valid declaration file.
 #[derive(Clone, Debug)]
 pub struct Declarations {
-    /// The interfaces, in the order of the file.
+    /// The declared interfaces, in file order.
     pub interfaces: Vec<Declaration>,
-    /// Sentences about the rows of a CSV file that declare no interface, or may not be meant to.
+    /// Human-readable notes about CSV rows that were ignored, or that may not have been meant as interfaces.
     pub notes: Vec<String>,
 }
 
-/// One interface of a file.
+/// One interface as declared in a file.
 #[derive(Clone, Debug)]
 pub struct Declaration {
-    /// Its name.
+    /// The interface's name.
     pub name: String,
-    /// The line that names it.
+    /// The number of the line that contains the interface's name.
     pub line: usize,
-    /// Its settings, with the defaults filled in.
+    /// The interface's settings, with defaults filled in.
     pub config: InterfaceConfig,
-    /// What applies only if it is created.
+    /// The settings that apply only when the interface is created.
     pub start: Start,
-    /// The protocol's fields of the settings that the file gives it.
+    /// The protocol field names of the settings that the file sets explicitly.
     named: Vec<&'static str>,
-    /// With `safe`, the settings that the file gives beside it.
+    /// If the file requests the `safe` preset: the configuration before the preset was applied. Otherwise `None`.
     beside_preset: Option<Box<InterfaceConfig>>,
 }
 
-/// Reads and checks a whole file. Every name in it must start with `prefix`.
+/// Parses and validates a declaration file. Every interface name must start with `prefix`.
 ///
 /// # Errors
-/// All that is wrong with it, by line.
+/// All errors in the file, ordered by line.
 pub fn read(bytes: &[u8], format: Format, prefix: &str) -> Result<Declarations, FileErrors> {
     let mut reader = Reader {
         prefix,
@@ -99,7 +99,8 @@ fn decode(bytes: &[u8], format: Format) -> Result<String, String> {
         return Err("the file is a workbook or an archive; save the sheet as CSV".to_owned());
     }
     let text = match ordo_wire::text::decode(bytes) {
-        // Excel's plain "CSV" has the code page of Windows. UTF-16 and UTF-32 have zero bytes.
+        // Excel saves plain "CSV" in the Windows code page, so fall back to that. Zero bytes indicate UTF-16 or UTF-32
+        // instead.
         Err(_) if format == Format::Csv && !bytes.contains(&0) => {
             let (text, ..) = encoding_rs::WINDOWS_1252.decode(bytes);
             ordo_wire::text::decode(text.as_bytes())
@@ -116,32 +117,32 @@ fn too_many_interfaces() -> String {
     format!("the file has more than {INTERFACES_MAX} interfaces; split it")
 }
 
-/// One setting, as a file gives it.
+/// One setting from a declaration file, with the value still as text.
 #[derive(Debug)]
 struct Entry {
     key: Key,
     text: String,
     line: usize,
-    /// The column or key, for errors.
+    /// The CSV column or TOML key that the setting came from, for error messages.
     place: String,
 }
 
-/// Collects the interfaces and the errors of a file.
+/// Collects the interfaces and errors of a declaration file during parsing.
 struct Reader<'a> {
     prefix: &'a str,
-    /// The line of each name so far.
+    /// The line number of each interface name seen so far, for detecting duplicates.
     lines: BTreeMap<String, usize>,
     interfaces: Vec<Declaration>,
     errors: FileErrors,
 }
 
 impl Reader<'_> {
-    /// True once reading on is of no use.
+    /// Returns true if parsing should stop, because there are too many errors or interfaces.
     fn is_finished(&self) -> bool {
         self.errors.is_full() || self.lines.len() > INTERFACES_MAX
     }
 
-    /// Adds an interface, or its errors. Later entries override earlier ones.
+    /// Adds an interface, or records why it is invalid. Later entries override earlier ones.
     fn declare(&mut self, name: &str, line: usize, entries: Vec<Rc<Entry>>) {
         if let Err(text) = self.check_name(name, line) {
             self.errors.add(line, "", &text);
@@ -179,8 +180,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The declaration, without a name, that the entries describe. Validation stops at the first error, so it is repeated
-    /// without the entry that caused it, to report all.
+    /// Builds and validates an unnamed declaration from the entries. Validation stops at the first error, so to report
+    /// every error it is repeated with the offending entry removed.
     fn resolve(&mut self, line: usize, mut entries: Vec<Rc<Entry>>) -> Option<Declaration> {
         loop {
             let mut config = InterfaceConfig {
@@ -192,7 +193,8 @@ impl Reader<'_> {
             let mut is_list_invalid = false;
             for entry in &entries {
                 let field = entry.key.field();
-                // A setting of a stage or a destination would only repeat the error of its list.
+                // If the list of stages or destinations is invalid, skip the settings of individual items, which would
+                // only repeat that error.
                 if field.is_none() && is_list_invalid {
                     continue;
                 }
@@ -245,16 +247,18 @@ impl Reader<'_> {
     }
 }
 
-/// Appends the entries of one table or row. Its lists come before the settings of their items.
+/// Appends `own`, the entries of one TOML table or CSV row, to `entries`. The lists of stages and destinations go
+/// first, because the settings of individual items refer to them.
 fn extend(entries: &mut Vec<Rc<Entry>>, mut own: Vec<Entry>) {
     own.sort_by_key(|entry| entry.key.field().is_none());
     entries.extend(own.into_iter().map(Rc::new));
 }
 
-/// Finds the lines of offsets in a text. An index of every line would take 256 MiB for a file of blank lines.
+/// Maps byte offsets in a text to line numbers. It indexes fixed-size blocks, because an index of every line would take
+/// 256 MiB for a file of blank lines.
 struct Lines<'a> {
     text: &'a [u8],
-    /// The line in which each block of the text begins, and then the last line.
+    /// The line number at the start of each block, followed by the number of the last line.
     of_blocks: Vec<usize>,
 }
 
@@ -284,27 +288,30 @@ fn line_feeds(bytes: &[u8]) -> usize {
 }
 
 impl Declaration {
-    /// True if the file gives it the safe preset.
+    /// Returns true if the file requests the safe preset for this interface.
     pub(crate) fn is_safe(&self) -> bool {
         self.beside_preset.is_some()
     }
 
-    /// Expands the preset again for an interface that exists, which keeps its longer retentions and its policies.
+    /// Reapplies the safe preset on top of an existing interface's configuration, so that the interface keeps its
+    /// failure policies and any longer retention periods.
     pub(crate) fn expand_over(&mut self, current: &InterfaceConfig) {
         if let Some(mut config) = self.beside_preset.as_deref().cloned() {
             preset::inherit(&mut config, current, &self.named);
             preset::make_safe(&mut config, &self.named);
-            // If the file's settings contradict the inherited ones, the leader refuses the update and names the field.
+            // Ignore a conflict between the file's settings and the inherited ones here. The leader will refuse the
+            // update and name the field.
             self.config = settings::completed(config.clone()).unwrap_or(config);
         }
     }
 
-    /// True if the file gives a value for this field of the protocol, directly or by a template.
+    /// Returns true if the file sets this protocol field, directly or through a template.
     pub(crate) fn names(&self, field: &str) -> bool {
         self.named.contains(&field)
     }
 
-    /// The settings that differ from their defaults, and `paused` and `draining` where the file names them.
+    /// Returns the settings that differ from their defaults, plus `paused` and `draining` if the file explicitly sets
+    /// them to false.
     fn settings(&self) -> Vec<(&'static str, String)> {
         let mut all = settings::non_defaults(&self.config);
         let states = [

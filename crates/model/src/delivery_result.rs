@@ -1,4 +1,4 @@
-//! What has become of one sequence at one destination: who decided, and what the receiver replied.
+//! The result of delivering one sequence to one destination: the outcome, who decided it, and the receiver's reply.
 
 #[cfg(test)]
 mod tests;
@@ -91,8 +91,8 @@ impl DeliveryResult {
 }
 
 impl ReceiverAnswer {
-    /// The answer that stands for all destinations, or for `only` unless that is empty. One that has not accepted the
-    /// message comes first.
+    /// Picks the most significant receiver reply among all destinations, or for the destination `only` if that is not
+    /// empty. Replies that do not accept the message take priority.
     pub(crate) fn foremost(results: &[DeliveryResult], only: &str) -> Option<Self> {
         const ORDER: [&str; 8] = [
             "rejected",
@@ -208,7 +208,8 @@ impl ReceiverAnswer {
     }
 }
 
-/// Names who decided, if that is known and was not the receiver or a stage.
+/// Names who decided the delivery's outcome. Returns `None` if that is unknown or needs no mention, as for the receiver
+/// or a stage.
 pub(crate) fn decider(result: &proto::DeliveryResult) -> Option<&'static str> {
     match result.decided_by() {
         Decider::Consumer => Some("the consumer"),
@@ -220,7 +221,7 @@ pub(crate) fn decider(result: &proto::DeliveryResult) -> Option<&'static str> {
     }
 }
 
-/// A kind that only a later version knows counts as unknown.
+/// Returns the kind of the receiver's reply. A kind that only a newer version defines becomes `Unknown`.
 fn reply(result: &proto::DeliveryResult) -> ReplyKind {
     match result.reply() {
         ReplyKind::Unspecified => ReplyKind::Unknown,
@@ -228,7 +229,8 @@ fn reply(result: &proto::DeliveryResult) -> ReplyKind {
     }
 }
 
-/// The code and the text. A consumer's reason often has the code already.
+/// Joins the reply's code and text. The code is omitted if the text already contains it, as a consumer's reason often
+/// does.
 fn reason(result: &proto::DeliveryResult) -> String {
     let code = &result.code;
     let text = &result.text;

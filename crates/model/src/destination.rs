@@ -1,4 +1,4 @@
-//! Destinations of an interface, and what an operator may decide there.
+//! The state of an interface's destinations, and the commands with which an operator can unblock them.
 
 use ordo_client::proto;
 use ordo_format::values::on_failure_text;
@@ -108,7 +108,8 @@ impl From<&proto::OperatorHold> for OperatorHold {
 }
 
 impl OperatorHold {
-    /// Those of a destination, oldest first. Nodes before version 0.4 report their one hold in another field.
+    /// Returns a destination's operator holds, oldest first. Nodes before version 0.4 report a single hold, in a
+    /// different field.
     pub fn all(state: &proto::DestinationState) -> Vec<Self> {
         let holds = if state.operator_holds.is_empty() {
             state.operator_hold.as_slice()
@@ -118,7 +119,7 @@ impl OperatorHold {
         holds.iter().map(Self::from).collect()
     }
 
-    /// Describes it for people.
+    /// Describes the hold's start time and reason in human-readable form.
     pub fn sentence(&self) -> String {
         let since = time(self.since_ms);
         match self.reason.as_str() {
@@ -199,7 +200,8 @@ impl From<proto::DestinationState> for Destination {
     }
 }
 
-/// Says that the rejections of a stage or destination are final, and how many it has had.
+/// Describes whether a stage or destination treats rejections as final, and how many final rejections it has had.
+/// Returns `None` if there is nothing to report.
 pub(super) fn rejections_text(on_reject: &str, count: u64) -> Option<String> {
     match (on_reject == on_reject_text(proto::OnReject::Final), count) {
         (true, 0) => Some("final rejections".to_owned()),
@@ -210,7 +212,7 @@ pub(super) fn rejections_text(on_reject: &str, count: u64) -> Option<String> {
 }
 
 impl Destination {
-    /// Converts its state, and adds what its configuration says.
+    /// Converts a destination's state, and adds the settings from the matching entry of `configs`.
     pub(super) fn configured(
         state: proto::DestinationState,
         configs: &[proto::DestinationConfig],
@@ -229,7 +231,7 @@ impl Destination {
         }
     }
 
-    /// Describes it for people.
+    /// Describes the destination's progress, consumer, holds and failures in one human-readable line.
     pub fn sentence(&self) -> String {
         let holder = match self.holder.as_str() {
             "" => "no consumer".to_owned(),
@@ -295,7 +297,7 @@ impl Destination {
         text
     }
 
-    /// For how long nothing is sent, as the end of a sentence.
+    /// Describes how long delivery is held or suspended, as the end of a sentence; empty if it is neither.
     fn pause(&self) -> String {
         match (self.held, self.suspended_ms) {
             (true, _) => ", held until an operator resolves it".to_owned(),
@@ -304,7 +306,7 @@ impl Destination {
         }
     }
 
-    /// Describes the failed tries of its head, as the end of a sentence.
+    /// Describes the failed attempts to deliver the destination's head, as the end of a sentence.
     fn failures(&self) -> String {
         let mut text = match (self.attempts, self.max_attempts) {
             (0, _) => String::new(),
@@ -320,7 +322,8 @@ impl Destination {
         text
     }
 
-    /// Describes the state of its head for people: the name, the suspension, the failed tries and the turn.
+    /// Describes the destination's head in human-readable form: the destination's name, any suspension, the failed
+    /// attempts and the turn.
     pub fn at_head(&self) -> String {
         let mut text = self.name.clone();
         text.push_str(&self.pause());
@@ -329,7 +332,7 @@ impl Destination {
         text
     }
 
-    /// Formats the last answers to its head as a table.
+    /// Formats the recent attempts to deliver the destination's head as a table; `None` if there are none.
     fn tries(&self) -> Option<String> {
         let head = self.checkpoint + 1;
         let title = format!(
@@ -339,7 +342,7 @@ impl Destination {
         (!self.tries.is_empty()).then(|| format!("{title}\n{}", table(&self.tries)))
     }
 
-    /// What stops it, for people.
+    /// Returns a human-readable sentence for each condition that blocks delivery to this destination.
     pub(super) fn obstacles(&self) -> impl Iterator<Item = String> {
         let holds = self.operator_holds.iter().filter(|hold| !hold.is_of_repair);
         let holds = holds.map(|hold| format!("{} has an {}", self.name, hold.sentence()));
@@ -368,7 +371,7 @@ impl Destination {
         Some(format!("{} {what}", self.name))
     }
 
-    /// The commands that end its operator holds, one for each.
+    /// Formats one command per operator hold of this destination, which ends that hold; `None` if there are no holds.
     fn end_of_hold(&self, interface: &str, instance: &str) -> Option<String> {
         let place = option("destination", &self.name) + &crate::instance::option(instance);
         let commands = self.operator_holds.iter().map(|hold| {
@@ -392,7 +395,8 @@ impl Destination {
         }
     }
 
-    /// The commands by which an operator decides, while it is held.
+    /// Formats the commands with which an operator can resolve a held destination or list held keys; `None` if nothing
+    /// is held.
     fn decision(&self, interface: &str, instance: &str) -> Option<String> {
         let name = &self.name;
         let head = self.checkpoint + 1;
@@ -424,7 +428,7 @@ impl Destination {
     }
 }
 
-/// The commands that try a message again, or give it up.
+/// Formats the commands that retry or skip a failed message.
 pub(super) fn decisions_about(
     interface: &str,
     instance: &str,
@@ -443,7 +447,7 @@ pub(super) fn decisions_about(
     )
 }
 
-/// The tables of what was tried at the heads of destinations, and what an operator may decide there, below `text`.
+/// Appends to `text` the delivery history of each destination's head, and the commands that resolve any holds.
 pub(super) fn with_tries(
     text: Option<String>,
     interface: &str,
@@ -456,7 +460,7 @@ pub(super) fn with_tries(
     (!parts.is_empty()).then(|| parts.join("\n\n"))
 }
 
-/// What an operator may decide at destinations that are held.
+/// Formats the commands that resolve or end the holds of these destinations; `None` if there are no holds.
 pub(super) fn decisions(
     interface: &str,
     instance: &str,

@@ -1,4 +1,4 @@
-//! What an interface waits for.
+//! The explanation of what an interface is waiting for, as `ordo why` shows it.
 
 use ordo_client::proto;
 use ordo_format::Card;

@@ -16,7 +16,8 @@ pub struct FinalRejection {
 }
 
 impl FinalRejection {
-    /// The final rejections of this very sequence: a stage's, or one for each destination that has rejected it.
+    /// Returns the final rejections of this sequence, not of its copies: either one by a stage, or one per destination
+    /// that rejected the message.
     pub fn all(message: &proto::Message) -> Vec<Self> {
         let events = &message.events;
         let of = |marker: &proto::MessageEvent| {
@@ -45,12 +46,13 @@ impl FinalRejection {
         markers.map(of).collect()
     }
 
-    /// True if the rejection keeps the message from this destination.
+    /// Returns true if the rejection prevents delivery to this destination. A stage's rejection applies to all
+    /// destinations.
     pub fn concerns(&self, destination: &str) -> bool {
         self.destination.is_empty() || self.destination == destination
     }
 
-    /// Formats as `in validate`, or `by lis`.
+    /// Formats where the rejection happened: `in validate` for a stage, or `by lis` for a destination.
     pub fn place(&self) -> String {
         match self.destination.as_str() {
             "" => format!("in {}", self.stage),
@@ -58,7 +60,7 @@ impl FinalRejection {
         }
     }
 
-    /// Formats as `in validate: no PID segment`.
+    /// Formats the place and reason of the rejection, as in `in validate: no PID segment`.
     pub fn text(&self) -> String {
         match self.reason.as_str() {
             "" => self.place(),

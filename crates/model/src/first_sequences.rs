@@ -1,4 +1,5 @@
-//! First sequences of many interfaces, from the last ones of another system.
+//! Sets the first sequences of many interfaces for a migration, so that they continue from the last sequences of
+//! another system.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +16,16 @@ use crate::names::{Names, some_of};
 use crate::resume::PlanError;
 use crate::settings::identifier;
 
-/// The first sequence of each interface of a file, by name.
+/// The first sequence of each interface listed in a file, by interface name.
 #[derive(Debug)]
 pub struct FirstSequences(BTreeMap<String, u64>);
 
 impl FirstSequences {
-    /// Reads a CSV file or a database's output with the name and the last used sequence of each interface. `heading`
-    /// names the column of the sequences; without it, the file must leave no doubt.
+    /// Parses a CSV file or SQL client output that has each interface's name and last used sequence. `heading` names
+    /// the column of sequences; if it is `None`, that column must be unambiguous.
     ///
     /// # Errors
-    /// All that is wrong with it, by line.
+    /// All errors in the file, ordered by line.
     pub fn read(bytes: &[u8], heading: Option<&str>) -> Result<Self, FileErrors> {
         let mut errors = FileErrors::default();
         let file = listed::read(bytes, &mut errors);
@@ -62,12 +63,12 @@ impl FirstSequences {
         errors.is_empty().then_some(Self(firsts)).ok_or(errors)
     }
 
-    /// The names in the file.
+    /// Returns the names of the interfaces in the file.
     pub fn names(&self) -> Names {
         Names(self.0.keys().cloned().collect())
     }
 
-    /// Plans the changes of `interfaces`, each of which must be in the file. It changes nothing.
+    /// Plans setting the first sequence of each of `interfaces`, all of which must be in the file. Changes nothing.
     pub async fn plan(
         &self,
         admin: &Admin,
@@ -163,12 +164,14 @@ fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, Str
     }
 }
 
-/// True for `last_seq` or `max(sequence)`. A column such as `checkpoint_id` or `seq` may only number the table's rows.
+/// Returns true if a heading clearly denotes the last used sequence, like `last_seq` or `max(sequence)`. A column such
+/// as `checkpoint_id` or `seq` might merely number the table's rows.
 fn is_conclusive(heading: &str) -> bool {
     heading.contains("seq") && (heading.contains("last") || heading.contains("max"))
 }
 
-/// True for `port`, `tcp_port_no` or `updated_at`, whose numbers are no sequences, and false for `last_updated_id`.
+/// Returns true if a heading denotes something other than a sequence, like `port`, `tcp_port_no` or `updated_at`, but
+/// not `last_updated_id`.
 fn is_other_quantity(heading: &str) -> bool {
     const SUBJECTS: &str = "port ip host address timeout interval ms seconds date time timestamp at year created \
                             updated modified enabled active status priority retries comment description";
@@ -178,14 +181,16 @@ fn is_other_quantity(heading: &str) -> bool {
     SUBJECTS.split(' ').any(|word| Some(word) == subject)
 }
 
-/// True if a cell of the column is a number, even one with separators or an exponent, or if no cell has a value.
+/// Returns true if any cell in the column is a number, even with separators or an exponent, or if all cells are empty
+/// or null.
 fn may_have_numbers(file: &Listed, column: usize) -> bool {
     let cells = || file.rows.iter().map(|row| row.cell(column));
     cells().any(|cell| cell.replace([',', '.', ' '], "").parse::<f64>().is_ok())
         || cells().all(|cell| cell.is_empty() || cell.eq_ignore_ascii_case("null"))
 }
 
-/// For the only column beside the names: true for `max(id)` or `last_no`, and false for `port` or `last_updated`.
+/// Returns true if the only column besides the names could hold sequences, judging by its heading: true for `max(id)`
+/// or `last_no`, false for `port` or `last_updated`.
 fn may_have_sequences(heading: &str) -> bool {
     const WORDS: [&str; 14] = [
         "", "last", "max", "first", "next", "used", "id", "no", "nr", "num", "number", "position",
@@ -198,12 +203,14 @@ fn may_have_sequences(heading: &str) -> bool {
                 .all(|word| WORDS.contains(&word))
 }
 
-/// True if a consumer has held the grant of a destination since the interface was created or restored.
+/// Returns true if a destination's `epoch` shows that a consumer has held the grant since the interface was created or
+/// restored.
 pub fn has_had_consumer(interface: &Interface, epoch: u64) -> bool {
     epoch > Incarnation(interface.incarnation).first_epoch().0
 }
 
-/// Why the cluster would refuse a first sequence.
+/// Returns the reason why the cluster would refuse `first` as the interface's first sequence, or `None` if it is
+/// acceptable.
 fn why_not(interface: &Interface, first: u64) -> Option<String> {
     let current = interface.first_sequence.max(1);
     let mut epochs = interface

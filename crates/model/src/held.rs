@@ -1,4 +1,4 @@
-//! What waits for an operator, and the commands that resolve it.
+//! The rows of `ordo held`: everything that waits for an operator, with the commands that resolve it.
 
 use ordo_client::proto;
 use ordo_format::Row;
@@ -10,7 +10,7 @@ use super::restored::{Ahead, Selection, release_command};
 use super::{contents, span, time};
 use crate::behind::Behind;
 
-/// Most interfaces whose dead letters get a row each in a table.
+/// Maximum number of interfaces whose dead letters are listed in separate rows.
 const DEAD_LETTER_ROWS_MAX: usize = 10;
 
 /// Something that waits for an operator, in a list.
@@ -66,13 +66,14 @@ pub struct HeldRow {
     pub withheld: bool,
 }
 
-/// Returns true if a key is held, rather than all later messages. Generations begin at 1.
+/// Returns true if the hold applies to one key rather than to all later messages. Only key holds have a generation,
+/// which starts at 1.
 pub fn is_of_key(held: &proto::Held) -> bool {
     held.generation > 0
 }
 
-/// Returns true if a key is held which the caller may not see. Unlike the page's flag, this is exact for a caller who
-/// may read only some of the listed interfaces.
+/// Returns true if this is a key hold whose key the caller may not see. Unlike the page's `withheld` flag, this is
+/// accurate for a caller who may read only some of the listed interfaces.
 pub fn is_key_withheld(held: &proto::Held) -> bool {
     is_of_key(held) && held.key.is_empty()
 }
@@ -103,10 +104,11 @@ impl From<proto::Held> for HeldRow {
             let sequence = format!(" {}", wire.sequence);
             crate::command::about("dlq redrive", &wire.interface, &sequence, &options)
         } else if wire.is_final_rejection {
-            // Only the command of its problem keeps it in order with the interface's other failed messages.
+            // Offer no command for this message alone. Only the problem's bulk command keeps it in order with the
+            // interface's other failed messages.
             String::new()
         } else if wire.is_excused {
-            // It names no turn, which each probe raises.
+            // Omit `--turn`, because each probe raises the turn.
             let destination = destination_option(&wire.destination);
             format!(
                 "ordo resolve {} {} retry{destination}{instance}",
@@ -161,7 +163,7 @@ impl From<proto::Held> for HeldRow {
 }
 
 impl HeldRow {
-    /// Creates the row for an interface's dead letters that belong to no hold.
+    /// Creates the row for those dead letters of an interface that are not part of a hold.
     pub fn of_dead_letters(interface: String, dead_letters: u64) -> Self {
         Self {
             command: format!("ordo dlq list {interface}"),
@@ -172,7 +174,8 @@ impl HeldRow {
         }
     }
 
-    /// Replaces more than ten rows of [`Self::of_dead_letters`] by one for the interfaces with a prefix.
+    /// Collapses more than ten rows from [`Self::of_dead_letters`] into one summary row for all interfaces under
+    /// `prefix`.
     pub fn fold_dead_letters(rows: Vec<Self>, prefix: &str) -> Vec<Self> {
         if rows.len() <= DEAD_LETTER_ROWS_MAX {
             return rows;
@@ -189,7 +192,7 @@ impl HeldRow {
         }]
     }
 
-    /// Creates the one row for those of the interfaces with a prefix that are held since a restore, if there are any.
+    /// Creates one summary row for the interfaces under `prefix` that have a restore hold; `None` if there are none.
     pub fn of_restore(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
         let count = |is_held: fn(&&proto::Interface) -> bool| {
             interfaces.iter().filter(is_held).count() as u64
@@ -210,7 +213,8 @@ impl HeldRow {
         })
     }
 
-    /// Creates the one row for those of the interfaces with a prefix that have an operator hold, if there are any.
+    /// Creates one summary row for the interfaces under `prefix` that have an operator hold; `None` if their number,
+    /// `interfaces`, is 0.
     pub fn of_operator_holds(prefix: &str, interfaces: u64) -> Option<Self> {
         let scope = crate::command::scope(prefix);
         (interfaces > 0).then(|| Self {
@@ -222,7 +226,7 @@ impl HeldRow {
         })
     }
 
-    /// The same for those that a repair holds.
+    /// Creates one summary row for the interfaces under `prefix` that have a repair hold; `None` if there are none.
     pub fn of_repair_holds(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
         let held = interfaces.iter().filter(|interface| {
             interface
@@ -240,7 +244,7 @@ impl HeldRow {
         })
     }
 
-    /// Names what is held: `#17`, `#17 for lab`, `key 4711, by #17`, `orders: 2`.
+    /// Describes the subject of the hold, such as `#17`, `#17 for lab`, `key 4711, by #17` or `orders: 2`.
     fn what(&self) -> String {
         if self.ingest_held + self.delivery_held > 0 {
             return format!(
@@ -309,7 +313,8 @@ impl Row for HeldRow {
     }
 }
 
-/// The command for a decision about a message that failed, or that the receiver of a destination refused.
+/// Formats the `ordo resolve` command that applies `decision` to a message that failed in a stage or was refused by a
+/// receiver.
 pub(super) fn decide_message(
     decision: &str,
     interface: &str,

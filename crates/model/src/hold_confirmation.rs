@@ -9,27 +9,29 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A gateway that stays silent for this long has lost its grants.
+/// How long to wait for confirmation. A gateway that is silent for this long has lost its grants, so it cannot deliver
+/// anyway.
 const CONFIRMED_WITHIN: Duration = ordo_wire::lease::SILENCE_MAX;
 const PAUSE: Duration = Duration::from_millis(100);
-/// The name of a gateway's consumer. Other consumers do not confirm holds.
+/// The consumer name that gateways use. Other consumers do not confirm holds.
 const GATEWAY: &str = "gateway";
 
-/// A held destination whose receiver may still get a message.
+/// A held destination whose receiver may still get a message, because the gateway has not yet stopped delivering.
 #[derive(Clone, Debug, Serialize)]
 pub struct NotStopped {
     /// Name of the interface.
     pub interface: String,
     /// Name of the destination.
     pub destination: String,
-    /// Its first unanswered message.
+    /// The sequence of the destination's first unacknowledged message.
     pub sequence: u64,
-    /// The gateway has confirmed the hold, and has that message under way.
+    /// True if the gateway has confirmed the hold but still has the message `sequence` in flight; false if the hold is
+    /// unconfirmed.
     pub is_confirmed: bool,
 }
 
 impl NotStopped {
-    /// Says what may still happen.
+    /// Describes what the gateway may still send despite the hold.
     #[must_use]
     pub fn sentence(&self) -> String {
         let Self {
@@ -63,7 +65,8 @@ impl NotStopped {
     }
 }
 
-/// Waits up to 6 s until gateways have stopped at the held destinations of these interfaces. Returns the others.
+/// Waits up to 6 s for gateways to stop delivering to the held destinations of these interfaces. Returns the
+/// destinations that have not stopped by then.
 ///
 /// # Errors
 /// If the interfaces cannot be read.

@@ -1,4 +1,4 @@
-//! The holds that a problem consists of, their reasons, and one decision about all of them.
+//! Lists the holds that make up a problem, groups them by reason, and retries or skips them in bulk.
 
 mod batches;
 mod plan;
@@ -21,32 +21,32 @@ use crate::reasons::{self, ExactReason};
 use crate::resume::PlanError;
 use crate::{is_of_key, query};
 
-/// Most holds in a plan.
+/// Maximum number of holds in a plan.
 pub const HOLDS_MAX: usize = 50_000;
-/// Most reasons that are listed.
+/// Maximum number of reason groups to list.
 const REASONS_MAX: usize = 20;
 
-/// Which holds of a problem are meant. Every field that is not empty has to match.
+/// Selects holds within one problem. Every nonempty field must match.
 #[derive(Clone, Debug, Default)]
 pub struct HoldSelection {
-    /// The id of a problem. It is required.
+    /// The id of the problem; required.
     pub problem_id: String,
-    /// The prefix of the interfaces' names.
+    /// Only interfaces whose names start with this prefix.
     pub prefix: String,
-    /// The name of one interface. It replaces the prefix.
+    /// Only the interface with this name. Overrides `prefix`.
     pub interface: String,
-    /// The id of a [`HoldReason`], or of one of its exact reasons.
+    /// Only holds with this reason: the id of a [`HoldReason`] group, or of one exact reason within it.
     pub reason_id: String,
 }
 
-/// The selected holds.
+/// The holds that a `HoldSelection` matched.
 #[derive(Clone, Debug, Default)]
 pub struct Holds {
-    /// The problem that they belong to.
+    /// The problem that the holds belong to.
     pub problem: proto::Problem,
-    /// The first ones, by interface.
+    /// The matching holds up to the caller's limit, ordered by interface.
     pub held: Vec<Held>,
-    /// Number of those beyond the limit.
+    /// Number of matching holds beyond the limit.
     pub omitted: u64,
 }
 
@@ -63,7 +63,7 @@ pub struct HoldReason {
     pub exact: Vec<ExactReason>,
 }
 
-/// Returns true if the holds of such a problem can be retried or skipped.
+/// Returns true if the holds of this kind of problem can be retried or skipped.
 pub const fn is_decidable(kind: ProblemKind) -> bool {
     matches!(
         kind,
@@ -71,8 +71,8 @@ pub const fn is_decidable(kind: ProblemKind) -> bool {
     ) || is_outage(kind)
 }
 
-/// Returns true if such a problem is about a dependency. Beside holds, it then has plain dead letters, final rejections
-/// and messages that wait for the circuit breaker.
+/// Returns true if this kind of problem concerns a failing dependency. Besides holds, such a problem covers plain dead
+/// letters, final rejections, and messages that wait for the circuit breaker.
 pub const fn is_outage(kind: ProblemKind) -> bool {
     matches!(
         kind,
@@ -83,11 +83,12 @@ pub const fn is_outage(kind: ProblemKind) -> bool {
     )
 }
 
-/// For each interface of a problem, the sequence and the turn at which the leader found it.
+/// For each interface of a problem, by name: the `(sequence, turn)` of the blocking message when the leader detected
+/// the problem.
 type Heads = BTreeMap<String, (u64, u32)>;
 
 impl HoldSelection {
-    /// Reads the holds or expired orders, and keeps the first `limit`.
+    /// Reads the selected holds or expired orders, keeping the first `limit` and counting the rest.
     pub async fn read(&self, admin: &Admin, limit: usize) -> Result<Holds, PlanError> {
         self.read_matching(admin, limit, |_| true).await
     }
@@ -126,7 +127,8 @@ impl HoldSelection {
                     holds.omitted += 1;
                 }
             }
-            // There can be a million final rejections, which are not read only to be counted.
+            // There can be a million final rejections, so take the number omitted from the problem's count instead of
+            // reading them all.
             if holds.omitted > 0 && holds.problem.final_rejections > 0 && self.reason_id.is_empty()
             {
                 let unread = holds.problem.count.saturating_sub(holds.held.len() as u64);
@@ -185,11 +187,13 @@ impl HoldSelection {
             return false;
         };
         let is_of_problem = match problem.kind() {
-            // The leader has selected them. One receiver may serve destinations with different names.
+            // The leader has already filtered by problem. Do not compare the destination, because one receiver may
+            // serve destinations with different names.
             kind if is_outage(kind) => return self.selects_reason(&held.reason),
             ProblemKind::KeysHeld => is_of_key(held),
             ProblemKind::OrdersExpired => held.expired_orders > 0,
-            // A message that has failed since the leader's survey may have another reason.
+            // Require the sequence and turn that the leader saw, because a message that has failed since then may have
+            // a different reason.
             _ => !is_of_key(held) && held.ahead.is_none() && *head == (held.sequence, held.turn),
         };
         is_of_problem
@@ -205,7 +209,8 @@ impl HoldSelection {
         self.reason_id == id || self.reason_id == within(&id, reason)
     }
 
-    /// The command that decides about these holds; `None` if the interface's name looks like an option.
+    /// Formats the `ordo resolve` command that applies `action` to the selected holds. Returns `None` if the
+    /// interface's name starts with `-`.
     pub fn command(&self, action: HoldAction) -> Option<String> {
         let mut command = "ordo resolve".to_owned();
         let mut prefix = self.prefix.as_str();
@@ -223,7 +228,7 @@ impl HoldSelection {
 }
 
 impl Holds {
-    /// The 20 most frequent reasons, in that order.
+    /// Groups the holds by reason, and returns the 20 largest groups, largest first.
     pub fn reasons(&self) -> Vec<HoldReason> {
         let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for held in &self.held {
@@ -240,7 +245,7 @@ impl Holds {
 }
 
 impl HoldReason {
-    /// Counts the reasons of one group, of which there is at least one.
+    /// Builds a reason group by counting the exact reasons in `all`, which must not be empty.
     fn of(id: String, mut all: Vec<&str>) -> Self {
         let reason = all[0].to_owned();
         all.sort_unstable();
@@ -264,7 +269,8 @@ impl HoldReason {
         }
     }
 
-    /// What a list shows for it: the whole, marked as such if the reasons differ, followed by `shown_max` exact ones.
+    /// Returns the table rows for this reason group: one for the whole group, marked if the reasons differ, then up to
+    /// `shown_max` for exact reasons.
     pub fn rows(&self, shown_max: usize) -> impl Iterator<Item = Self> {
         let row = |id: &str, reason: String, holds: u64| Self {
             id: id.to_owned(),
@@ -279,7 +285,7 @@ impl HoldReason {
     }
 }
 
-/// The upper 48 bits of the FNV-1a hash of the normalized reason.
+/// Returns the id of a reason's group: the upper 48 bits of the FNV-1a hash of the normalized reason, in hexadecimal.
 fn reason_id(reason: &str) -> String {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     ordo_core::normalize_reason(reason, |part| {

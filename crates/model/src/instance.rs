@@ -1,5 +1,6 @@
-//! Ties a confirmation to what its preview saw. A change of one interface names its instance: the interface's id with the
-//! cluster's incarnation. A change of many names the id of its plan, which covers all of their instances.
+//! Ensures that a confirmed change applies to the state that was previewed. A change to one interface carries the
+//! instance: the interface's id plus the cluster's incarnation. A change to many interfaces carries a plan id, which is
+//! a digest of all their instances.
 
 use std::collections::BTreeMap;
 
@@ -11,28 +12,28 @@ use ordo_wire::status::Failure;
 
 use crate::calls::refused;
 
-/// The instance of an interface that was read.
+/// Returns the interface's instance, written `ID@INCARNATION`.
 pub fn of(interface: &Interface) -> String {
     Instance::of(interface).to_string()
 }
 
-/// The short form of an instance; empty if there is none.
+/// Abbreviates an instance for display. Returns an empty string if `instance` is empty or invalid.
 pub fn short(instance: &str) -> String {
     Instance::parse(FIELD, instance).map_or_else(|_| String::new(), |instance| instance.short())
 }
 
-/// Formats the option `--instance` after a space; empty if there is none.
+/// Formats the `--instance` option with a leading space, or returns an empty string if `instance` is empty.
 pub fn option(instance: &str) -> String {
     crate::command::option("instance", &short(instance))
 }
 
-/// Fails unless an interface that was read has this instance.
+/// Fails unless the interface's current instance matches `expected`.
 pub fn check(expected: &str, interface: &Interface) -> Result<(), CallError> {
     let expected = Instance::parse(FIELD, expected).map_err(refused)?;
     expected.check(&Instance::of(interface)).map_err(refused)
 }
 
-/// Returns true if a change was refused because it was meant for another instance.
+/// Returns true if a change was refused because it was meant for a different instance of the interface.
 pub fn is_another(refusal: &Refusal) -> bool {
     refusal.reason == Reason::Stale
         && refusal
@@ -41,7 +42,8 @@ pub fn is_another(refusal: &Refusal) -> bool {
             .any(|violation| violation.field == FIELD)
 }
 
-/// Reads the instances that nodes before version 0.3 leave out of their lists. The items have the name of an interface.
+/// Fills in the empty instances in `items`, which are `(interface name, instance)` pairs. Nodes before version 0.3 omit
+/// instances from their lists.
 pub async fn complete(admin: &Admin, mut items: Vec<(&str, &mut String)>) -> Result<(), CallError> {
     items.retain(|(_, instance)| instance.is_empty());
     let names = || items.iter().map(|(name, _)| *name);
@@ -64,12 +66,14 @@ pub async fn complete(admin: &Admin, mut items: Vec<(&str, &mut String)>) -> Res
     Ok(())
 }
 
-/// The text of a plan's step. It is JSON, which, unlike the output of `Debug`, stays the same between versions.
+/// Encodes one step of a plan as input for the plan's id. It uses JSON because, unlike `Debug` output, that is stable
+/// across versions.
 pub fn step(values: impl serde::Serialize) -> String {
     serde_json::json!(values).to_string()
 }
 
-/// The id of a plan, written `DIGEST@INCARNATION`. Each step is an instance, and a text that says what is done there.
+/// Computes a plan's id, written `DIGEST@INCARNATION`. Each step is a pair of an instance and a text that describes the
+/// action on that instance.
 pub fn plan_id<'a>(steps: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let mut digest = Uuid::nil();
     let mut incarnation = None;
@@ -81,12 +85,12 @@ pub fn plan_id<'a>(steps: impl IntoIterator<Item = (&'a str, String)>) -> String
     format!("{:012x}@{incarnation}", digest.as_u128() >> 80)
 }
 
-/// Adds a range of times to a plan's id, so that its confirmation leaves out what has come since.
+/// Embeds a time range in a plan's id, so that confirming the plan can exclude messages that arrived after the dry run.
 pub fn with_time_range(plan_id: &str, (from, before): (u64, u64)) -> String {
     plan_id.replace('@', &format!("-{from:x}-{:x}@", before - from))
 }
 
-/// The times of the first selected message and just after the last, if a plan's id has them.
+/// Extracts the half-open time range `(from, before)` of the selected messages from a plan's id, if the id has one.
 pub fn time_range_of(plan_id: &str) -> Option<(u64, u64)> {
     let mut parts = plan_id.split_once('@')?.0.split('-').skip(1);
     let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
@@ -94,7 +98,7 @@ pub fn time_range_of(plan_id: &str) -> Option<(u64, u64)> {
     Some((from, from.checked_add(next()?)?))
 }
 
-/// The id of the plan to end the holds that a restore has put on the interfaces with a prefix.
+/// Computes the id of the plan that ends the restore holds on the interfaces under `prefix`.
 pub async fn release_plan_id(
     admin: &Admin,
     prefix: &str,
@@ -105,7 +109,7 @@ pub async fn release_plan_id(
     Ok(release_plan_id_of(&interfaces, ingest, delivery))
 }
 
-/// The same for interfaces that were read.
+/// Computes the id of the plan that ends the restore holds on `interfaces`, without querying the cluster.
 pub fn release_plan_id_of(interfaces: &[Interface], ingest: bool, delivery: bool) -> String {
     let mut steps = Vec::new();
     for interface in interfaces {
@@ -123,7 +127,7 @@ pub fn release_plan_id_of(interfaces: &[Interface], ingest: bool, delivery: bool
     plan_id(steps)
 }
 
-/// Fails if an id is `given`, and is not that of the plan which has just been made.
+/// Fails if the caller supplied a plan id, `given`, that differs from `current`, the id of the freshly computed plan.
 pub fn check_plan(given: Option<&str>, current: &str) -> Result<(), CallError> {
     let Some(given) = given.filter(|given| *given != current) else {
         return Ok(());

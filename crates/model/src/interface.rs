@@ -1,4 +1,4 @@
-//! Interfaces.
+//! The view of an interface: its configuration and state, as JSON and as human-readable text.
 
 use ordo_client::proto;
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
@@ -284,7 +284,7 @@ impl From<proto::StageSuspension> for Suspension {
 }
 
 impl Suspension {
-    /// Describes it for people.
+    /// Describes the stage's suspension in one human-readable line: since when, the next retry, and the reason.
     pub fn sentence(&self) -> String {
         let next = match (self.probe, self.retry_in_ms) {
             (0, 0) => "will retry with the next ready message".to_owned(),
@@ -346,7 +346,7 @@ impl Stage {
     }
 }
 
-/// Joins a sentence for each, one a line.
+/// Formats each item with `sentence`, one item per line.
 pub(super) fn lines<T>(list: &[T], sentence: impl Fn(&T) -> String) -> String {
     let lines = list
         .iter()
@@ -354,7 +354,7 @@ pub(super) fn lines<T>(list: &[T], sentence: impl Fn(&T) -> String) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// How long ago a time was; empty for 0.
+/// Formats a timestamp relative to now, such as `4.2 s ago`; empty for 0.
 pub(super) fn age(unix_ms: u64) -> String {
     let now_ms = super::now_ms();
     match unix_ms.saturating_sub(now_ms) {
@@ -524,7 +524,7 @@ impl Interface {
         }
     }
 
-    /// What is held since a restore; empty for nothing.
+    /// Names what a restore hold blocks on this interface: ingest, delivery or both. Empty if there is no restore hold.
     pub const fn held(&self) -> &'static str {
         match (self.ingest_held, self.delivery_held) {
             (true, true) => "ingest and delivery",
@@ -534,7 +534,7 @@ impl Interface {
         }
     }
 
-    /// Describes the mark `forwarding`; empty without it.
+    /// Returns an explanation if the interface is switched back, and otherwise an empty string.
     pub const fn switched_back(&self) -> &'static str {
         if self.forwarding {
             "yes: new messages belong to another system, until `ordo interface switch-over`"
@@ -543,7 +543,7 @@ impl Interface {
         }
     }
 
-    /// What stops the named destinations, for people.
+    /// Returns a human-readable sentence for each condition that blocks delivery to the named destinations.
     pub fn obstacles(&self, destinations: &[String]) -> Vec<String> {
         let of_all = [
             (self.quarantine.is_some(), "the interface is quarantined"),
@@ -558,7 +558,7 @@ impl Interface {
         all.chain(named.flat_map(Destination::obstacles)).collect()
     }
 
-    /// The command that releases it, while it is held.
+    /// Formats the command that ends the interface's restore hold, with a caption; `None` if there is no such hold.
     pub fn release(&self) -> Option<String> {
         let command = release_command(
             Selection::Name(&self.name),
@@ -570,7 +570,7 @@ impl Interface {
         ))
     }
 
-    /// What `ordo message find` finds its messages by, apart from what it always does.
+    /// Lists the optional indexes that `ordo message find` can use on this interface: the message id, and headers.
     fn found_by(&self) -> String {
         let headers = self.indexed_headers.iter().map(String::as_str);
         let ids = self.index_message_ids.then_some("id");
@@ -580,7 +580,7 @@ impl Interface {
             .join(", ")
     }
 
-    /// The sequences that it has, for people.
+    /// Describes the range of sequences that the interface has assigned, such as `1 to 17`.
     pub fn sequences(&self) -> String {
         match (self.first_sequence, self.last_sequence) {
             _ if self.first_sequence_pending => {
@@ -592,7 +592,7 @@ impl Interface {
         }
     }
 
-    /// Describes the silence alarm; empty if there is none.
+    /// Describes the interface's silence alarm; empty if none is configured.
     pub fn silence_alarm(&self) -> String {
         let expects = format!("expects a message every {}", span_text(self.silence_ms));
         match (self.silence_ms, self.silent_for_ms) {
@@ -602,7 +602,7 @@ impl Interface {
         }
     }
 
-    /// Describes what a failure in a stage does.
+    /// Describes the interface's policy for messages that fail in a stage.
     fn policy(&self) -> String {
         let mut text = self.on_failure.clone();
         if self.halt_after_failures > 0 {
@@ -625,7 +625,7 @@ impl Interface {
         }
     }
 
-    /// Describes how long what is finished is kept.
+    /// Describes how long the records, ids and payloads of finished messages are retained.
     fn kept(&self) -> String {
         let span = |hours: u32| span_text(u64::from(hours) * 3_600_000);
         let mut records = format!("records {}", span(self.keep_record_hours));
@@ -638,7 +638,7 @@ impl Interface {
         }
     }
 
-    /// Lists what is unusual about it, for people.
+    /// Lists the interface's abnormal states, such as `paused, 2 keys held`; empty if there are none.
     pub fn state(&self) -> String {
         let mut states = Vec::new();
         if self.quarantine.is_some() {

@@ -1,5 +1,5 @@
-//! The JSON model that Ordo's command line, HTTP API and console share: the cluster's answers, as programs and people
-//! see them. The names of the fields are an interface: scripts read them.
+//! The data model that Ordo's command line, HTTP API and console share. It presents the cluster's responses as JSON for
+//! programs and as text for operators. The JSON field names are a public interface, because scripts depend on them.
 
 pub mod access;
 pub mod activity;

@@ -1,4 +1,4 @@
-//! Messages and their history.
+//! Views of a message's state and history.
 
 use std::collections::BTreeMap;
 
@@ -165,7 +165,7 @@ impl Message {
         }
     }
 
-    /// Describes what has become of it, counting its copies.
+    /// Describes the message's overall outcome, taking its copies into account.
     pub fn final_standing(&self) -> String {
         match self.outcome.text.as_str() {
             "" => self.standing(),
@@ -173,7 +173,7 @@ impl Message {
         }
     }
 
-    /// Describes the state of this sequence in a few words.
+    /// Describes the state of this sequence in a few words, such as `#17 pending in validate`.
     pub fn standing(&self) -> String {
         if self.outcome.status == REJECTED {
             return self.final_standing();
@@ -227,7 +227,7 @@ impl Message {
         text
     }
 
-    /// Names the receivers that rejected it after its delivery, as the end of a sentence.
+    /// Names the destinations that rejected the message after delivery, as the end of a sentence.
     fn late_rejections(&self) -> String {
         let late = self
             .results
@@ -237,12 +237,13 @@ impl Message {
             .collect()
     }
 
-    /// Its sequence, if it is deferred or backing off.
+    /// Returns the message's sequence if the message is deferred or in retry backoff.
     pub fn postponed(&self) -> Option<u64> {
         (self.status == "pending" && self.retry_in_ms > 0).then_some(self.sequence)
     }
 
-    /// Sequence and turn, if it failed and waits for its release: an operator may decide about it.
+    /// Returns `(sequence, turn)` if the message has failed and is not yet released, so that an operator can still
+    /// retry or skip it.
     pub fn failed_turn(&self) -> Option<(u64, u32)> {
         (self.status == "failed" && !self.released && self.final_rejections.is_empty())
             .then_some((self.sequence, self.turn))
@@ -250,7 +251,8 @@ impl Message {
 }
 
 impl Message {
-    /// One line for each destination, and one for each reply that is kept.
+    /// Formats one line per destination with the delivery result, plus a line with the command to read the receiver's
+    /// reply if that is stored.
     fn result_lines(&self) -> String {
         let mut lines = Vec::new();
         for result in &self.results {
@@ -295,7 +297,7 @@ impl Message {
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    /// Destinations for which it is the next message.
+    /// Describes the destinations at which this message is the next to be delivered, one per line.
     fn waiting_at(&self) -> String {
         let waiting = self.waiting.iter().map(Destination::at_head);
         waiting.collect::<Vec<_>>().join("\n")
@@ -334,7 +336,7 @@ pub struct HistoryRow {
 }
 
 impl HistoryRow {
-    /// All events of these messages, oldest first.
+    /// Merges the events of these messages into one list, oldest first.
     pub fn of(messages: Vec<Message>) -> Vec<Self> {
         let rows = messages.into_iter().flat_map(|message| {
             let sequence = message.sequence;
@@ -369,7 +371,7 @@ impl Row for Event {
     }
 }
 
-/// Formats how often something happened; empty for never.
+/// Formats a count as `3 times`; empty for 0.
 pub(super) fn times(count: u32) -> String {
     match count {
         0 => String::new(),
@@ -377,7 +379,7 @@ pub(super) fn times(count: u32) -> String {
     }
 }
 
-/// Formats a message's origin; empty where that is the message itself.
+/// Formats a message's origin; empty if the message is not a copy.
 pub(super) fn origin(origin: u64, sequence: u64) -> String {
     if origin == sequence {
         String::new()
@@ -386,7 +388,7 @@ pub(super) fn origin(origin: u64, sequence: u64) -> String {
     }
 }
 
-/// Formats headers as lines for people.
+/// Formats headers as `name: value`, one per line.
 pub(super) fn header_lines(headers: &BTreeMap<String, String>) -> String {
     headers
         .iter()
@@ -395,7 +397,7 @@ pub(super) fn header_lines(headers: &BTreeMap<String, String>) -> String {
         .join("\n")
 }
 
-/// Formats the history that stands below a card.
+/// Formats a message's events as the table that is printed below its properties; `None` if there are no events.
 pub(super) fn history(events: &[Event]) -> Option<String> {
     (!events.is_empty()).then(|| table(events))
 }

@@ -1,4 +1,4 @@
-//! Interfaces that a file selects by their names.
+//! A set of interface names read from a file, which selects the interfaces for a bulk operation.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,18 @@ use ordo_wire::units::counted;
 use crate::calls::refused;
 use crate::declarations::{FileErrors, listed};
 
-/// Most unknown names in an error.
+/// Maximum number of names to list in an error message.
 const SHOWN_MAX: usize = 10;
 
-/// Names of interfaces.
+/// A sorted set of interface names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names(pub BTreeSet<String>);
 
 impl Names {
-    /// Reads one name from each row of a file.
+    /// Reads one interface name from each row of a file.
     ///
     /// # Errors
-    /// All that is wrong with it, by line.
+    /// All errors in the file, ordered by line.
     pub fn read(bytes: &[u8]) -> Result<Self, FileErrors> {
         let mut errors = FileErrors::default();
         let file = listed::read(bytes, &mut errors);
@@ -41,7 +41,7 @@ impl Names {
             .ok_or(errors)
     }
 
-    /// The longest prefix of all names.
+    /// Returns the longest common prefix of the names.
     pub fn prefix(&self) -> String {
         let first = self.0.first().into_iter().flat_map(|name| name.chars());
         let last = self.0.last().into_iter().flat_map(|name| name.chars());
@@ -49,7 +49,7 @@ impl Names {
         shared.map(|(letter, _)| letter).collect()
     }
 
-    /// Reads the interfaces, ordered by name. Fails if one does not exist.
+    /// Fetches the named interfaces, ordered by name. Fails if any of them does not exist.
     pub async fn interfaces(&self, admin: &Admin) -> Result<Vec<Interface>, CallError> {
         let mut found = admin.all_interfaces(&self.prefix()).await?;
         found.retain(|interface| self.0.contains(&interface.name));
@@ -67,7 +67,7 @@ impl Names {
     }
 }
 
-/// The first names, for an error.
+/// Joins the first few names for an error message, and says how many more there are.
 pub(crate) fn some_of(names: &[&String]) -> String {
     let shown = names
         .iter()

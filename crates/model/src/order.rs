@@ -1,4 +1,4 @@
-//! Orders that come in parts.
+//! Views of multipart orders, which a producer builds over several calls, and of their items.
 
 use ordo_client::proto;
 use ordo_format::Row;
@@ -56,7 +56,7 @@ pub struct OrderRow {
 }
 
 impl OrderRow {
-    /// Converts an order whose key the node may have withheld.
+    /// Converts a multipart order whose key the node may have withheld.
     pub fn new(wire: proto::OpenOrder, withheld: bool) -> Self {
         Self {
             order: uuid(&wire.order_id),

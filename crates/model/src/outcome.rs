@@ -1,4 +1,4 @@
-//! What has become of a message in the end, counting its copies.
+//! The overall outcome of a message, taking its copies into account.
 
 use ordo_client::proto::{self, MessageEventKind, MessageStatus};
 use serde::Serialize;
@@ -7,10 +7,10 @@ use utoipa::ToSchema;
 use crate::final_rejection::FinalRejection;
 use crate::word;
 
-/// Destinations that a sentence names for one status.
+/// Maximum number of destinations that are named for one status. Beyond that, only their count is shown.
 const NAMED_MAX: usize = 3;
 
-/// The status of a message that stands finally rejected.
+/// The status of a message whose rejection is final.
 pub const REJECTED: &str = "rejected";
 
 /// What has become of a message, including its redrives, resends and corrections.
@@ -46,7 +46,7 @@ pub struct DestinationOutcome {
 }
 
 impl Outcome {
-    /// The outcome of a message as a node has described it.
+    /// Derives the overall outcome from a node's description of a message.
     pub fn of(message: &proto::Message) -> Self {
         let rejections = FinalRejection::all(message);
         let of = |outcome: &proto::MessageOutcome| DestinationOutcome {
@@ -87,7 +87,8 @@ fn outcome_word(
     }
 }
 
-/// The copy that an event made, or the earlier sequence from which the event's message was made.
+/// For a redrive, resend, reprocess or correction event, returns the other sequence involved: the copy that was made,
+/// or the source of this message.
 pub fn related_sequence(event: &proto::MessageEvent) -> Option<u64> {
     use MessageEventKind::{Corrected, Redriven, Reprocessed, Resent};
     let related =
@@ -166,7 +167,7 @@ fn summary(
     (status, text)
 }
 
-/// Formats as `delivered as #2`, or `delivered to lab; skipped for billing`.
+/// Formats the outcomes per destination as `delivered as #2`, or `delivered to lab; skipped for billing`.
 fn sentence(message: &proto::Message, rejections: &[FinalRejection]) -> String {
     let word_of = |outcome| outcome_word(message, rejections, outcome);
     let mut parts: Vec<(&proto::MessageOutcome, Vec<&str>)> = Vec::new();
@@ -212,7 +213,8 @@ fn sentence(message: &proto::Message, rejections: &[FinalRejection]) -> String {
     texts.collect::<Vec<_>>().join("; ")
 }
 
-/// When a copy was made; 0 for other messages. Below feature level 5, only its history says so.
+/// Returns the time at which a copy was made, or 0 if the message is not a copy. Below feature level 5, the time is
+/// available only from the message's events.
 pub(crate) fn made_at_ms(message: &proto::Message) -> u64 {
     use MessageEventKind::{Redriven, Resent};
     let source = message.redrive_of.max(message.resend_of);

@@ -1,4 +1,4 @@
-//! Where the messages of one interface are.
+//! An interface's pipeline: how many messages are at each stage and destination.
 
 use ordo_client::proto;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Interfaces that the leader has filtered and sorted.
+//! Queries for interfaces, which the leader filters and sorts.
 
 use std::collections::HashSet;
 
@@ -15,10 +15,10 @@ use crate::calls::refused;
 use crate::interface::age;
 use crate::{Interface, now_ms};
 
-/// Most interfaces that a node returns at once.
+/// Maximum number of interfaces that a node returns in one call.
 const PAGE_MAX: u32 = 1_000;
 
-/// The names of the states by which interfaces are filtered.
+/// The states by which interfaces can be filtered, each with the name that users type.
 pub const STATES: [(&str, proto::InterfaceState); 10] = [
     ("troubled", proto::InterfaceState::Troubled),
     ("healthy", proto::InterfaceState::Healthy),
@@ -32,7 +32,7 @@ pub const STATES: [(&str, proto::InterfaceState); 10] = [
     ("dead_letters", proto::InterfaceState::DeadLetters),
 ];
 
-/// The names of the sort keys.
+/// The keys by which interfaces can be sorted, each with the name that users type.
 pub const SORTS: [(&str, InterfaceSort); 8] = [
     ("name", InterfaceSort::Name),
     ("severity", InterfaceSort::Severity),
@@ -153,7 +153,7 @@ impl Row for InterfaceStatus {
     }
 }
 
-/// Returns the first `limit` interfaces that match, with as many calls as that takes, and the number of all matches.
+/// Returns the first `limit` matching interfaces, fetching as many pages as needed, and the total number of matches.
 pub async fn all(
     admin: &Admin,
     mut request: QueryInterfacesRequest,
@@ -174,7 +174,7 @@ pub async fn all(
             .interfaces
             .last()
             .map(|status| name_of(status).to_owned());
-        // In any other order than by name, an interface may move to a later page between two calls.
+        // Drop duplicates: unless sorted by name, an interface can move to a later page between two calls.
         for status in page.interfaces {
             if names.insert(name_of(&status).to_owned()) {
                 found.push(status);
@@ -199,7 +199,7 @@ fn name_of(status: &proto::InterfaceStatus) -> &str {
         .map_or("", |interface| &interface.name)
 }
 
-/// Returns a problem and its interfaces among those with a prefix; `None` if it no longer affects any.
+/// Returns the problem with this id and the affected interfaces under `prefix`, or `None` if it no longer affects any.
 pub async fn of_problem(
     admin: &Admin,
     id: &str,
@@ -212,7 +212,7 @@ pub async fn of_problem(
     }))
 }
 
-/// Like [`of_problem`], with each interface's own part of the problem.
+/// Like [`of_problem`], but returns interface statuses, each with that interface's share of the problem.
 pub(crate) async fn statuses_of_problem(
     admin: &Admin,
     id: &str,
@@ -235,12 +235,12 @@ pub(crate) async fn statuses_of_problem(
     Ok(Some((problem, found)))
 }
 
-/// The error text for a problem that [`of_problem`] does not find.
+/// Returns the error text for a problem that [`of_problem`] does not find.
 pub fn no_such_problem(id: &str) -> String {
     format!("there is no problem {id:?}; it may be resolved already, see `ordo status`")
 }
 
-/// Fails if no interface has a prefix, which is then probably mistyped. An empty prefix stands for all.
+/// Fails if no interface name starts with `prefix`, which is then probably mistyped. An empty prefix always passes.
 pub async fn require_interfaces(admin: &Admin, prefix: &str) -> Result<(), CallError> {
     let request = proto::ListInterfacesRequest {
         prefix: prefix.to_owned(),

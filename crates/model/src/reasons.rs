@@ -1,10 +1,11 @@
-//! The reasons within a group. A group ignores numbers and ids, so that it has all failures of one kind. Error codes are
-//! numbers too, so one reason must never be shown as that of the whole group unless it is.
+//! The exact failure reasons within a group of dead letters or holds. Grouping ignores numbers and ids, so that similar
+//! failures end up together. Error codes are numbers too, so a reason must never be presented as the whole group's
+//! unless all members share it exactly.
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Most exact reasons that are listed for one group.
+/// Maximum number of exact reasons listed for one group.
 pub(crate) const LISTED_MAX: usize = 20;
 
 /// The part of a group that has exactly one reason.
@@ -18,14 +19,15 @@ pub struct ExactReason {
     pub count: u64,
 }
 
-/// Returns true if a reason has a number or an id, in which others of its group may differ.
+/// Returns true if a reason contains a number or an id, so that other reasons in the same group may differ.
 pub fn may_differ(reason: &str) -> bool {
     let mut has_number = false;
     ordo_core::normalize_reason(reason, |part| has_number |= part.contains(&b'#'));
     has_number
 }
 
-/// Describes the reasons of a group by an example. `listed` is the number of its exact reasons that are known.
+/// Describes a group's reasons by `example`, marking it as an example unless `is_exact`. `listed` is the number of
+/// distinct exact reasons known for the group.
 pub fn describe(example: &str, is_exact: bool, listed: usize) -> String {
     match (is_exact || example.is_empty(), listed) {
         (true, _) => example.to_owned(),

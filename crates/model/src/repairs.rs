@@ -1,4 +1,5 @@
-//! The repairs that are open: unfinished, unchecked, or different from their previews, and the decisions about them.
+//! Open repairs, which are unfinished, not yet checked, or differ from their preview, and the actions that an operator
+//! can take on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::query::require_interfaces;
 use crate::resend::{Repair, RepairPlan, Selected};
 use crate::{instance, word};
 
-/// Interfaces that are changed at once.
+/// Maximum number of interfaces that are changed concurrently.
 const AT_ONCE: usize = 64;
 
 /// The open repairs of some interfaces.
@@ -112,14 +113,14 @@ pub struct Difference {
     pub sentence: String,
 }
 
-/// A repair that has not appended all its copies.
+/// A repair that has not yet appended all of its copies.
 #[derive(Debug, Serialize)]
 pub struct Unfinished {
-    /// Its id.
+    /// The repair's id.
     pub id: String,
-    /// Its request and progress, for people.
+    /// A human-readable description of the repair's request and progress.
     pub sentence: String,
-    /// False if it can only be abandoned, or repeated by its own command.
+    /// True if the repair can be continued. Otherwise it can only be abandoned, or its original command repeated.
     pub can_continue: bool,
 }
 
@@ -233,7 +234,7 @@ impl OpenRepair {
 }
 
 impl OpenRepairs {
-    /// Reads those of the interface or prefix of a filter. Fails if there is no such interface.
+    /// Reads the open repairs of the interface or prefix that `scope` selects. Fails if no interface matches.
     pub async fn read(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
         let is_single = !scope.interface.is_empty();
         let prefix = if is_single {
@@ -272,7 +273,7 @@ impl OpenRepairs {
         Ok(open)
     }
 
-    /// Looks for the last repair, if none is open.
+    /// Fetches the most recently completed repair into `last`, if no repair is open.
     pub async fn add_last(&mut self, admin: &Admin, scope: &Filter) -> Result<(), CallError> {
         if self.interfaces.is_empty() {
             let request = ListRepairsRequest {
@@ -290,14 +291,14 @@ impl OpenRepairs {
         Ok(())
     }
 
-    /// The interfaces that have differences.
+    /// Returns the interfaces on which a repair's result differs from the preview.
     pub fn differing(&self) -> impl Iterator<Item = &OpenRepair> {
         self.interfaces
             .iter()
             .filter(|repair| repair.difference_count > 0)
     }
 
-    /// Number of all differences.
+    /// Returns the total number of differences between repair results and previews, on all interfaces.
     pub fn difference_count(&self) -> u64 {
         self.interfaces
             .iter()
@@ -305,7 +306,7 @@ impl OpenRepairs {
             .sum()
     }
 
-    /// The differences that are listed, each with its interface.
+    /// Returns the listed differences between repair results and previews, each with its interface.
     pub fn differences(&self) -> impl Iterator<Item = (&OpenRepair, &Difference)> {
         self.interfaces.iter().flat_map(|repair| {
             repair
@@ -315,7 +316,7 @@ impl OpenRepairs {
         })
     }
 
-    /// Number of interfaces that await their check.
+    /// Returns the number of interfaces whose repair result has not yet been compared with the preview.
     pub fn unchecked(&self) -> u64 {
         self.interfaces
             .iter()
@@ -331,7 +332,7 @@ impl OpenRepairs {
             .collect()
     }
 
-    /// Describes each repair that has not appended all its copies.
+    /// Describes each repair that has not yet appended all of its copies.
     pub fn progress(&self) -> Vec<Unfinished> {
         let mut by_id = BTreeMap::<&str, Vec<&OpenRepair>>::new();
         for repair in self
@@ -355,7 +356,8 @@ impl OpenRepairs {
         }).collect()
     }
 
-    /// Plans to reprocess the messages that differ. It goes to the destinations that have differences, and to `others`.
+    /// Plans to reprocess the messages whose repair differed from the preview. The copies go to the destinations that
+    /// have differences, and to `others`.
     pub async fn again(
         &self,
         admin: &Admin,
@@ -396,7 +398,8 @@ impl OpenRepairs {
         .await
     }
 
-    /// Accepts the differences, unless they have changed. Returns the number of interfaces.
+    /// Accepts the differences between the repairs' results and previews, unless they have changed since they were
+    /// read. Returns the number of interfaces.
     pub async fn accept(&self, admin: &Admin) -> Result<u64, CallError> {
         let decisions = self
             .differing()
@@ -405,9 +408,9 @@ impl OpenRepairs {
         decide(admin, decisions).await
     }
 
-    /// Gives up what is left of a repair. Returns the number of interfaces.
+    /// Abandons the rest of the repair with this id. Returns the number of interfaces.
     pub async fn abandon(&self, admin: &Admin, id: &str) -> Result<u64, CallError> {
-        // In reverse, because the first interface may be the one that says that the repair is not stored whole.
+        // Abandon the first interface last, because it may carry the mark that the repair is only partly stored.
         let parts = self
             .interfaces
             .iter()
@@ -420,11 +423,12 @@ impl OpenRepairs {
     }
 }
 
-/// What abandoning a repair leaves behind.
+/// The text that tells an operator the consequences of abandoning a repair.
 pub const ABANDONED: &str = "Where it had not begun, the messages go out unrepaired once no other hold is left. Where it \
                              had, the destinations stay held until that difference is accepted.";
 
-/// Returns the first error. A refusal does not stop the others.
+/// Sends each repair decision to its interface, and returns their number or the first error. A refusal does not stop
+/// the other calls.
 async fn decide(admin: &Admin, decisions: Vec<(&OpenRepair, Decision)>) -> Result<u64, CallError> {
     let call = |index: usize| {
         let (repair, decision) = &decisions[index];

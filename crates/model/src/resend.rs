@@ -1,6 +1,8 @@
-//! Resends, reprocesses, edits or redrives messages of many interfaces: first a plan that can be shown, then its execution.
+//! Resends, reprocesses, edits or redrives messages on many interfaces. A plan is made first, which can be previewed,
+//! and is then executed.
 //!
-//! The leader plans each interface. The plan's id is also the repair's id there, so executing it again only continues it.
+//! The leader plans each interface separately. The plan's id is also the repair's id on each interface, so execution is
+//! idempotent: running the plan again only continues it.
 
 mod before_level_6;
 mod execution;
@@ -29,27 +31,29 @@ pub use crate::instance::time_range_of;
 use crate::repairs::OpenRepairs;
 use crate::{dead_letters, instance, iso_time, refused};
 
-/// Most messages that one plan selects.
+/// Maximum number of messages that one plan can select.
 pub const MESSAGES_MAX: u32 = ordo_core::limits::REPAIR_SEQUENCES_MAX as u32;
-/// Interfaces that are planned or repaired at once.
+/// Maximum number of interfaces that are planned or repaired concurrently.
 const INTERFACES_AT_ONCE: usize = 64;
-/// The time-out from which that of a dry run for warnings is derived.
+/// The base timeout for a dry run that only produces warnings. The client library multiplies it by 6 for repair calls.
 const WARNED_WITHIN: Duration = Duration::from_secs(1);
 
-/// What an operator asks for, apart from the messages.
+/// The options of a repair as requested by an operator, excluding the selection of messages.
 #[derive(Clone, Debug, Default)]
 pub struct Repair {
-    /// What is sent.
+    /// The kind of repair, such as a resend, reprocessing, edit or redrive.
     pub kind: RepairKind,
-    /// Where to; empty for all destinations.
+    /// The destinations to send to; empty for all.
     pub destinations: Vec<String>,
-    /// Also send the later delivered messages of each affected key again.
+    /// Whether to also resend the later delivered messages of each affected key, which restores the order within the
+    /// key.
     pub repeat_later: bool,
-    /// The new contents, or for a redrive the original.
+    /// The replacement contents or, for a redrive, the instruction to start from the original. `None` leaves the
+    /// contents unchanged.
     pub edit: Option<MessageEdit>,
-    /// The key of the new contents; empty keeps the old one.
+    /// The message key to use with the new contents; empty keeps the old key.
     pub key: Vec<u8>,
-    /// The id of the plan that is confirmed or continued. Planning fails if the plan is another one by now.
+    /// The id of the plan being confirmed or continued. Planning fails if the new plan has a different id.
     pub plan_id: Option<String>,
 }
 
@@ -63,7 +67,8 @@ impl From<RepairKind> for Repair {
 }
 
 impl Repair {
-    /// What an operator has written.
+    /// Returns the replacement contents that the operator supplied, or `None` if there are none or the original is
+    /// used.
     fn contents(&self) -> Option<&MessageEdit> {
         self.edit.as_ref().filter(|edit| !edit.from_original)
     }
@@ -108,61 +113,65 @@ impl Repair {
     }
 }
 
-/// The sequences of one interface.
+/// The sequences of one interface that are selected for a repair.
 #[derive(Debug, Default)]
 pub struct Selected {
     /// Name of the interface.
     pub interface: String,
-    /// The instance in which they were found.
+    /// The interface's instance (`ID@INCARNATION`) at the time the sequences were selected.
     pub instance: String,
-    /// The sequences.
+    /// The selected sequences.
     pub sequences: Vec<u64>,
-    /// For dead letters, the destination of each; empty for that of a stage.
+    /// For dead letters, the destination of each entry in `sequences`, or an empty string for a failure in a stage.
+    /// Empty for other messages.
     pub places: Vec<String>,
 }
 
-/// What will be sent again.
+/// The plan of a repair: which messages will be sent again, on each interface.
 #[derive(Debug, Default)]
 pub struct RepairPlan {
-    /// What was asked for.
+    /// The options that the operator requested.
     pub repair: Repair,
-    /// Identifies what the receivers get, and the time range of the selected messages.
+    /// The plan's id, which identifies what the receivers will get and the time range of the selected messages.
     pub id: String,
-    /// One for each interface, in order of their names.
+    /// One part per interface, ordered by interface name.
     pub parts: Vec<Part>,
-    /// What the search could not examine.
+    /// Human-readable notes on messages that the search could not examine.
     notes: Vec<String>,
     has_level_6: bool,
     has_level_7: bool,
 }
 
-/// The plan of one interface, and what has come of it.
+/// One interface's part of a repair plan, and its progress.
 #[derive(Debug, Default)]
 pub struct Part {
-    /// The call that executes it.
+    /// The request that executes this part.
     pub request: RepairMessagesRequest,
-    /// What the leader has planned, and how much of that is appended.
+    /// The leader's plan for this interface, including how many copies have been appended.
     pub response: RepairMessagesResponse,
     instance: String,
-    /// Messages that an earlier run has appended.
+    /// Number of messages that earlier runs of the same plan have appended.
     appended_before: u64,
-    /// Why it is not finished; empty otherwise.
+    /// The error that kept this part from finishing; empty if there is none.
     error: String,
-    /// True if more may have been appended than `response` says.
+    /// True if a call's outcome is unknown, so that more copies may have been appended than `response` says.
     is_unknown: bool,
 }
 
-/// Returns true if the cluster stores repairs, checks their results, and can redrive as a repair.
+/// Returns true if the cluster stores repairs, checks their results, and can run a redrive as a repair (feature level
+/// 7).
 pub async fn has_checked_repairs(admin: &Admin) -> Result<bool, CallError> {
     admin.has_level(FeatureLevel::V7.0).await
 }
 
-/// Returns true if the cluster can select by the time of processing, and read what a message entered its stages with.
+/// Returns true if the cluster has feature level 8, which adds selection by processing time and reading the contents
+/// with which a message entered its stages.
 pub async fn has_level_8(admin: &Admin) -> Result<bool, CallError> {
     admin.has_level(FeatureLevel::V8.0).await
 }
 
-/// Warns of named sequences that are outdated, for a caller that sends them by the calls without an id.
+/// Returns warnings about those of `sequences` that are outdated, for example canceled or replaced. It serves callers
+/// that send through the plain resend or reprocess calls, which take no repair id.
 pub async fn outdated(
     admin: &Admin,
     interface: &str,
@@ -187,8 +196,8 @@ pub async fn outdated(
     .outdated()
 }
 
-/// The sequence that has the newest version of a message at these destinations, or at any. It is `None` if that is
-/// unknown, because a record has expired.
+/// Returns the sequence of the newest version of a message at `destinations`, or at any destination if that is empty.
+/// Returns `None` if this is unknown because a record has expired.
 pub async fn newest_version(
     admin: &Admin,
     interface: &str,
@@ -217,8 +226,9 @@ pub async fn newest_version(
     Ok((!has_expired).then(|| newest.filter(|newest| *newest > 0).unwrap_or(sequence)))
 }
 
-/// The destination, among these or all, for which alone a sequence was last edited; empty if there is none. Reading the
-/// sequence for that destination gives the edit, or fails if the edit is not kept.
+/// Returns the destination for which `sequence` was most recently edited individually, among `destinations` (or all, if
+/// empty). Returns an empty string if there is none. Reading the sequence for that destination yields the edited
+/// contents, or fails if they are not retained.
 pub async fn last_edited_for(
     admin: &Admin,
     interface: &str,
@@ -228,7 +238,7 @@ pub async fn last_edited_for(
     let admin = admin.clone().without_contents();
     let selector = MessageSelector::Sequence(sequence);
     let mut events = match admin.get_message(interface, selector).await {
-        // A dead letter can outlast its record, and may still be readable.
+        // A dead letter can outlive its record and may still be readable, so a missing record is not an error.
         Err(error) if error.refusal().reason == Reason::UnknownMessage => Vec::new(),
         message => message?.events,
     };
@@ -239,7 +249,7 @@ pub async fn last_edited_for(
     if events.is_empty() {
         return Ok(String::new());
     }
-    // The place of an edit may also be a stage, or a destination that has been removed.
+    // Keep only existing destinations: an edit event's `place` may also name a stage or a removed destination.
     let existing = admin.get_interface(interface).await?.destinations;
     let mut places = events.into_iter().map(|event| event.place);
     let last = places.rfind(|place| existing.iter().any(|state| state.name == *place));
@@ -247,14 +257,16 @@ pub async fn last_edited_for(
 }
 
 impl RepairPlan {
-    /// Plans only to warn a caller that sends by the calls without an id. A failure becomes one of the warnings.
+    /// Plans a repair only to obtain warnings, for a caller that sends through the plain calls, which take no repair
+    /// id. A planning failure becomes one of the warnings.
     pub async fn for_warnings(admin: &Admin, selected: Vec<Selected>, repair: Repair) -> Self {
         let mut plan = Self {
             repair,
             has_level_6: true,
             ..Self::default()
         };
-        // The call itself reports a cluster that is down, in its usual time.
+        // Use a short timeout. If the cluster is down, the caller's real request will report that after the usual
+        // timeout.
         let admin = admin.clone().timeout(WARNED_WITHIN);
         if let Err(error) = plan.add(&admin, selected, RepairSelection::Named).await
             && error.refusal().code != tonic::Code::Unimplemented
@@ -266,7 +278,8 @@ impl RepairPlan {
         plan
     }
 
-    /// The same for a redrive that is no repair. It is empty below feature level 7.
+    /// Plans a plain redrive (one that is not run as a repair), only to obtain warnings. The plan is empty below
+    /// feature level 7.
     pub async fn of_plain_redrive(
         admin: &Admin,
         dead_letters: Vec<Selected>,
@@ -282,7 +295,8 @@ impl RepairPlan {
         Ok(Self::for_warnings(admin, dead_letters, repair).await)
     }
 
-    /// Plans again with the later messages, if it would pass some. Not if a message has no key, since all would follow that.
+    /// Replans with `repeat_later` if the plan would deliver messages out of order within a key. Does nothing if a
+    /// selected message has no key, because all later messages would then be repeated.
     pub async fn keep_order_of_keys(&mut self, admin: &Admin) -> Result<(), CallError> {
         if !self.has_level_7
             || self.repair.repeat_later
@@ -307,7 +321,8 @@ impl RepairPlan {
         self.identify(time_range_of(&self.id))
     }
 
-    /// Plans for sequences that were found on the interface or prefix of a filter, and that their repair takes off that list.
+    /// Plans a repair of sequences that come from a list which the repair itself shortens, such as the differences of
+    /// an earlier repair. `scope` is the interface or prefix that was listed.
     pub async fn of_listed(
         admin: &Admin,
         scope: &Filter,
@@ -321,7 +336,8 @@ impl RepairPlan {
         Ok(plan)
     }
 
-    /// Plans the redrive of the dead letters of a selection. Those that have failed since a confirmed plan stay out.
+    /// Plans the redrive of the selected dead letters. When a plan is being confirmed, dead letters that failed after
+    /// its dry run are excluded.
     pub async fn of_dead_letters(
         admin: &Admin,
         selection: dead_letters::Selection,
@@ -347,7 +363,8 @@ impl RepairPlan {
         Ok(plan)
     }
 
-    /// Sets its id. What an earlier run has repaired may no longer be selected, so it asks the other interfaces if need be.
+    /// Computes the plan's id and checks it against the confirmed id. On a mismatch, the other interfaces in `scope`
+    /// are queried too before a second check, because messages that an earlier run repaired may no longer be selected.
     async fn identify_in(
         &mut self,
         admin: &Admin,
@@ -368,15 +385,16 @@ impl RepairPlan {
         self.identify(time_range)
     }
 
-    /// Plans for all messages that a filter matches, and fails if those are more than [`MESSAGES_MAX`]. With one
-    /// destination, the filter's outcome refers to it.
+    /// Plans a repair of all messages that match `filter`, and fails if there are more than [`MESSAGES_MAX`]. If the
+    /// repair has a single destination, the filter's outcome refers to that destination.
     pub async fn matching(
         admin: &Admin,
         mut filter: Filter,
         repair: Repair,
         calls_max: usize,
     ) -> Result<Self, CallError> {
-        // A wrong stage may have routed a message elsewhere, so that alone does not keep it from being reprocessed.
+        // Do not restrict a plain reprocessing to messages that were routed to the destination, because a faulty stage
+        // may have routed them elsewhere.
         if let [only] = &repair.destinations[..]
             && filter.destination.is_empty()
             && (repair.kind == RepairKind::Resend || filter.outcome != OutcomeFilter::Unspecified)
@@ -387,7 +405,8 @@ impl RepairPlan {
             None => selection::missed(admin, &filter, repair.kind).await?,
             Some(_) => None,
         };
-        // Neither new messages nor the repair's own copies join a confirmed plan.
+        // Restrict the search to the confirmed plan's time range, which excludes both new messages and the repair's own
+        // copies.
         let confirmed = repair.plan_id.as_deref().and_then(time_range_of);
         if let Some((from, before)) =
             confirmed.filter(|(_, before)| filter.accepted_from_ms < *before)
@@ -413,7 +432,7 @@ impl RepairPlan {
         Ok(plan)
     }
 
-    /// Plans for sequences that an operator has named.
+    /// Plans a repair of sequences that an operator named explicitly.
     pub async fn named(
         admin: &Admin,
         selected: Vec<Selected>,
@@ -422,7 +441,8 @@ impl RepairPlan {
         Self::of(admin, selected, RepairSelection::Named, repair).await
     }
 
-    /// Plans for sequences that stand for a kind of selection.
+    /// Plans a repair of the given sequences. `selection` tells the leader how they were chosen, which determines
+    /// whether outdated ones are left out.
     pub async fn of(
         admin: &Admin,
         selected: Vec<Selected>,
@@ -435,7 +455,8 @@ impl RepairPlan {
         Ok(plan)
     }
 
-    /// Plans what the receivers of one destination have lost, on the interface or prefix of a filter.
+    /// Plans a resend of the messages that one destination's receivers have lost, on the interface or prefix that
+    /// `scope` selects.
     pub async fn missing(admin: &Admin, scope: &Filter, repair: Repair) -> Result<Self, CallError> {
         let mut selected = Vec::new();
         for interface in interfaces_of(admin, scope).await? {
@@ -444,19 +465,20 @@ impl RepairPlan {
                 .iter()
                 .find(|state| repair.destinations.contains(&state.name));
             if let Some(behind) = state.and_then(|state| state.behind) {
-                // One too many lets the leader name its limit.
+                // Send at most one sequence more than the limit, so that the leader refuses the request and states the
+                // limit.
                 let sequences = (behind.from_sequence..=behind.through_sequence)
                     .take(MESSAGES_MAX as usize + 1);
                 selected.push(Selected::of(&interface, sequences.collect()));
             } else if repair.plan_id.is_some() {
-                // An earlier run may have repaired it.
+                // Include the interface anyway, because an earlier run of this plan may already have repaired it.
                 selected.push(Selected::of(&interface, Vec::new()));
             }
         }
         Self::of(admin, selected, RepairSelection::Missing, repair).await
     }
 
-    /// Plans the rest of the repairs that are stored or have begun on the interface or prefix of a filter.
+    /// Plans the completion of the stored or started repairs on the interface or prefix that `scope` selects.
     pub async fn unfinished(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
         let selected = if has_checked_repairs(admin).await? {
             OpenRepairs::read(admin, scope).await?.unfinished()
@@ -543,7 +565,7 @@ impl RepairPlan {
         }
     }
 
-    /// Sets its id, and fails if another one was confirmed.
+    /// Computes and sets the plan's id. Fails if the operator confirmed a different id.
     fn identify(&mut self, time_range: Option<(u64, u64)>) -> Result<(), CallError> {
         let repair = &self.repair;
         let contents = repair.contents().map(|edit| {
@@ -587,22 +609,22 @@ impl RepairPlan {
         })
     }
 
-    /// Number of selected messages that it sends.
+    /// Returns the number of selected messages that the plan sends.
     pub fn messages(&self) -> u64 {
         self.parts.iter().map(|part| part.response.messages).sum()
     }
 
-    /// Number of messages that earlier runs of it have appended.
+    /// Returns the number of messages that earlier runs of this plan have appended.
     pub fn appended_before(&self) -> u64 {
         self.parts.iter().map(|part| part.appended_before).sum()
     }
 
-    /// Returns true if executing it again under its id sends nothing twice.
+    /// Returns true if the plan is idempotent: executing it again under the same id sends nothing twice.
     pub const fn can_be_continued(&self) -> bool {
         self.has_level_6
     }
 
-    /// Number of interfaces with work left.
+    /// Returns the number of interfaces on which the repair is not finished.
     pub fn interfaces_left(&self) -> usize {
         self.parts
             .iter()

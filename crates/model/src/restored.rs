@@ -1,4 +1,5 @@
-//! What a restore leaves for an operator: held interfaces, their branch points, and receivers that are ahead.
+//! The state that an operator must deal with after a restore: held interfaces, branch points, and receivers that are
+//! ahead of the restored cluster.
 
 use ordo_client::proto;
 use ordo_format::values::shell_word;
@@ -9,23 +10,23 @@ use utoipa::ToSchema;
 use super::held::destination_option;
 use super::resume::KEEP_OPERATOR_HOLD;
 
-/// Most receivers that are ahead in the table of `ordo held`.
+/// Maximum number of receivers that the table of `ordo held` lists as ahead of the cluster.
 const AHEAD_SHOWN_MAX: usize = 10;
-/// Goes with every suggestion of `ordo delivery received`.
+/// The caveat that accompanies every suggestion of `ordo delivery received`.
 pub(super) const RECEIVED_CAVEAT: &str = "After `received`, a message that the receiver saw only as a skip marker, or \
                                           refused, counts as delivered, and needs `ordo resend`.";
 
-/// The interfaces that a command names.
+/// The interfaces that a suggested command applies to.
 #[derive(Clone, Copy)]
 pub enum Selection<'a> {
-    /// One interface.
+    /// The interface with this name.
     Name(&'a str),
-    /// All of them if it is empty.
+    /// The interfaces whose names start with this prefix; all interfaces if it is empty.
     Prefix(&'a str),
 }
 
 impl Selection<'_> {
-    /// Formats it as arguments of a command.
+    /// Formats the selection as command-line arguments.
     pub fn arguments(self) -> String {
         match self {
             Self::Name(name) => name.to_owned(),
@@ -35,11 +36,12 @@ impl Selection<'_> {
     }
 }
 
-/// The command that releases what is held; `None` if nothing is.
+/// Formats the command for the next step in ending a restore hold. `ingest` and `delivery` say what is held; returns
+/// `None` if neither is.
 pub fn release_command(selection: Selection<'_>, ingest: bool, delivery: bool) -> Option<String> {
     let holds = match (ingest, delivery) {
         (false, false) => return None,
-        // Senders resend before anything is delivered.
+        // Release ingest first, so that senders can resend before anything is delivered.
         (true, _) => "--ingest",
         (false, true) => "--delivery",
     };
@@ -47,8 +49,8 @@ pub fn release_command(selection: Selection<'_>, ingest: bool, delivery: bool) -
     Some(format!("ordo interface release {interfaces} {holds}"))
 }
 
-/// Removes all but the first few receivers that are ahead from the holds of a prefix. Returns the text for below the
-/// table, if there are any.
+/// Truncates the position holds in `held`, whose receivers are ahead of the cluster, to the first few. Returns an
+/// explanation to print below the table, or `None` if there are no such holds.
 pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Option<String> {
     let mut count = 0;
     let mut related = 0;
@@ -112,7 +114,7 @@ impl From<proto::Branch> for Branch {
 }
 
 impl Branch {
-    /// Describes it for people.
+    /// Describes the branch's incarnation, branch point and last sequence in human-readable form.
     pub fn sentence(&self) -> String {
         format!(
             "from incarnation {}: branch point {}, last sequence {}",
@@ -153,7 +155,7 @@ impl From<proto::ReceiverAhead> for Ahead {
 }
 
 impl Ahead {
-    /// Says where the receiver is, and how much of what it saw is lost.
+    /// Describes the receiver's position, and how many of the sequences that it has seen the cluster has lost.
     pub fn sentence(&self) -> String {
         let at = format!(
             "the receiver is at #{} of incarnation {}",
@@ -173,7 +175,8 @@ impl Ahead {
         format!("{at}: it saw {lost} that the cluster has lost{kept}")
     }
 
-    /// The command that leaves out what the receiver has, and the one that sends everything after the checkpoint.
+    /// Returns two commands: the first marks the messages that the receiver already has as received, and the second
+    /// resumes delivery from the checkpoint.
     pub fn commands(&self, interface: &str, instance: &str, destination: &str) -> [String; 2] {
         let instance = crate::instance::option(instance);
         let destination = destination_option(destination);

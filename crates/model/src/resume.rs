@@ -1,4 +1,4 @@
-//! Resuming many deliveries at once: first a plan that records their turns, then its execution.
+//! Resumes many suspended or held destinations at once. A plan first records their turns, and is then executed.
 
 use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{self, ProblemKind};
@@ -12,41 +12,44 @@ use utoipa::ToSchema;
 use crate::names::Names;
 use crate::{calls, instance, query, word};
 
-/// Calls in flight. The leader commits concurrent changes together.
+/// Maximum number of calls in flight. The leader commits concurrent changes together.
 pub const CALLS_MAX: usize = 256;
-/// Most failures that an outcome names.
+/// Maximum number of failures that an outcome lists.
 pub(crate) const FAILURES_MAX: usize = 100;
 
-/// Ends each suggested `ordo delivery resume NAME` for another cause, which would otherwise end an operator hold.
+/// The option to append to a suggested `ordo delivery resume NAME` that addresses a different cause. Without it, the
+/// command would also end an operator hold.
 pub const KEEP_OPERATOR_HOLD: &str = " --keep-operator-hold";
 
-/// Which deliveries to resume. Every field that is not empty has to match.
+/// Selects the destinations to resume. Every nonempty field must match.
 #[derive(Clone, Debug, Default)]
 pub struct ResumeSelection {
-    /// The prefix of the interfaces' names.
+    /// Only interfaces whose names start with this prefix.
     pub prefix: String,
-    /// The interfaces' names. They replace the prefix and the problem.
+    /// An explicit list of interface names, used instead of `prefix` and `problem_id`.
     pub names: Option<Names>,
-    /// The id of a problem at a destination.
+    /// Only the interfaces and destination affected by the problem with this id.
     pub problem_id: String,
-    /// The name of the destination.
+    /// Only the destination with this name; empty for all.
     pub destination: String,
-    /// Selects the position holds instead of the other holds and suspensions. It has no effect with a problem.
+    /// If true, selects position holds (the receiver is ahead) instead of other holds and suspensions. Ignored if
+    /// `problem_id` is set.
     pub position_holds: bool,
-    /// The same for the holds of receivers that are behind.
+    /// If true, selects the holds of receivers that are behind, instead of other holds and suspensions. Ignored if
+    /// `problem_id` is set.
     pub behind_holds: bool,
 }
 
-/// Why no plan could be made.
+/// The error from planning a bulk operation.
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
-    /// The cluster refused a call or did not answer.
+    /// The cluster refused a call or did not respond.
     #[error(transparent)]
     Call(#[from] CallError),
     /// No interface, destination or problem matches.
     #[error("{0}")]
     NotFound(String),
-    /// The action does not fix a problem of this kind.
+    /// The requested action does not apply to this kind of problem.
     #[error("{0}")]
     WrongKind(String),
 }
@@ -124,7 +127,7 @@ pub struct ResumeFailure {
     pub error: String,
 }
 
-/// Reads the selected destinations that are suspended or held. It changes nothing.
+/// Plans to resume the selected destinations that are suspended or held. Changes nothing.
 pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePlan, PlanError> {
     let prefix = &selection.prefix;
     let id = &selection.problem_id;
@@ -141,14 +144,16 @@ pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePl
         ..ResumeSelection::default()
     };
     let mut plan = ResumePlan::of(interfaces, &selection)?;
-    // A destination that has gone from retrying to held since the survey needs another decision.
+    // Drop destinations whose state no longer matches the problem. One that has gone from retrying to held needs a
+    // separate decision.
     let is_about_holds = problem.kind() == ProblemKind::DestinationHeld;
     plan.deliveries
         .retain(|delivery| delivery.held == is_about_holds);
     Ok(plan.identified())
 }
 
-/// Reads the interfaces of a list, or else those with a prefix, of which there must be one.
+/// Fetches the interfaces in `names` if given, and otherwise those under `prefix`. Fails if a nonempty prefix matches
+/// nothing.
 pub async fn selected(
     admin: &Admin,
     prefix: &str,
@@ -182,7 +187,7 @@ fn check(problem: &proto::Problem, destination: &str) -> Result<(), PlanError> {
     check_destination(problem, destination)
 }
 
-/// Fails if a destination is named, and is not that of the problem.
+/// Fails if `destination` is nonempty and differs from the problem's destination.
 pub(crate) fn check_destination(
     problem: &proto::Problem,
     destination: &str,
@@ -198,7 +203,8 @@ pub(crate) fn check_destination(
 }
 
 impl ResumePlan {
-    /// The plan for one destination of the interfaces, or for all of them if the name is empty.
+    /// Builds the plan for the selection's destination on each interface, or for all destinations if the selection
+    /// names none.
     fn of(
         interfaces: Vec<proto::Interface>,
         selection: &ResumeSelection,
@@ -246,7 +252,8 @@ impl ResumePlan {
         })
     }
 
-    /// Sets its id. The turn of a suspended destination is no part of that, since each automatic retry raises it.
+    /// Computes and sets the plan's id. The turn of a suspended destination is excluded, because each automatic retry
+    /// raises it.
     fn identified(mut self) -> Self {
         self.plan_id = instance::plan_id(self.deliveries.iter().map(|delivery| {
             let head = (
@@ -259,11 +266,12 @@ impl ResumePlan {
         self
     }
 
-    /// Resumes each delivery that is still at its turn. It goes on after a refusal, and stops if the cluster does not
-    /// answer. Operator holds never end, and position holds only in a plan for them.
+    /// Resumes each destination whose turn is unchanged. Continues after a refusal, but stops if the cluster does not
+    /// respond. Operator holds are never ended, and position holds only if the plan selected them.
     pub async fn run(&self, admin: &Admin) -> ResumeOutcome {
         let resumed = &self.resume_in_batches(admin).await;
-        // What a batch has not resumed gets a single call, which has its own error and outlasts an election.
+        // Retry whatever the batches did not resume with an individual call, which returns a specific error and waits
+        // out an election.
         self.run_with(|place| async move {
             if resumed.get(place) == Some(&true) {
                 return Ok(0);
@@ -273,7 +281,8 @@ impl ResumePlan {
         .await
     }
 
-    /// Returns whether each delivery was resumed, up to the first batch that has failed as a whole.
+    /// Resumes the destinations in batches, and returns whether each succeeded. Stops at the first batch call that
+    /// fails, so the result may be shorter than `deliveries`.
     async fn resume_in_batches(&self, admin: &Admin) -> Vec<bool> {
         let mut resumed = Vec::new();
         if !calls::go_in_batches(admin, self.deliveries.len()).await {
@@ -341,7 +350,7 @@ impl ResumePlan {
 }
 
 impl ResumeOutcome {
-    /// Counts a result. Returns true if further calls would be futile.
+    /// Records the result for one destination. Returns true if further calls would fail too.
     fn record(&mut self, delivery: &BlockedDelivery, result: Result<u32, CallError>) -> bool {
         let Err(error) = result else {
             self.resumed += 1;
@@ -367,7 +376,7 @@ impl ResumeOutcome {
         is_futile
     }
 
-    /// Describes it for people.
+    /// Summarizes the outcome in a human-readable sentence.
     pub fn sentence(&self) -> String {
         if self.selected == 0 {
             let but = if self.operator_holds > 0 {

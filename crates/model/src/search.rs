@@ -1,4 +1,4 @@
-//! Searches for messages across interfaces, and the contents of one message.
+//! The results of a message search across interfaces, and the contents of a single message.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use super::browse::Gap;
 use super::{Message, Payload, contents, headers, time, word};
 
-/// Names of interfaces without an index that are kept as examples.
+/// Maximum number of unindexed interfaces whose names are kept as examples.
 const EXAMPLES_MAX: usize = 5;
 
 /// What a search has found so far. It starts as the default, and [`SearchResults::fetch`] continues it.
@@ -66,8 +66,8 @@ pub struct MessageContents {
 }
 
 impl SearchResults {
-    /// Searches from the request's cursor on, until the request's `limit` (0: 100) of further hits, the end, or `calls_max`
-    /// calls. To continue, pass `next_cursor` as the cursor.
+    /// Continues the search from the request's cursor. Stops after the request's `limit` of new hits (100 if 0), at the
+    /// end of the results, or after `calls_max` calls. To continue, pass `next_cursor` as the cursor.
     pub async fn fetch(
         &mut self,
         admin: &Admin,
@@ -91,7 +91,7 @@ impl SearchResults {
         Ok(())
     }
 
-    /// Adds a page. A message that was found before is left out.
+    /// Adds a page of results, skipping messages that were already found.
     pub fn add(&mut self, page: proto::SearchMessagesResponse) {
         for hit in page.hits {
             let matched_by = word(hit.matched_by().as_str_name(), "MATCHED_BY_");

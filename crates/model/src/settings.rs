@@ -1,4 +1,4 @@
-//! An interface's settings as text: their keys, and how their values are read and written.
+//! The text form of an interface's settings: their keys, and the parsing and formatting of their values.
 
 mod part;
 pub mod preset;
@@ -15,13 +15,14 @@ use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto}
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Each row has a setting's key, which follows its command line option, its field in the protocol and in JSON, its value
-/// as text, and how text is read. Files may use either name.
+/// Defines the table of interface settings. Each row is `key, field: format, parse;`. The key follows the command-line
+/// option, and the field is the name in the protocol and in JSON; files may use either. `format` yields the value as
+/// text, and `parse` sets it from text.
 macro_rules! settings {
     (|$config:ident, $text:ident, $unit:ident| $($key:ident, $field:ident: $show:expr, $set:expr;)+) => {
         const SETTINGS: &[(&str, &str)] = &[$((stringify!($key), stringify!($field))),+];
 
-        /// The values in the order of [`SETTINGS`].
+        /// Formats the value of every setting, in the order of [`SETTINGS`].
         fn texts($config: &InterfaceConfig) -> [String; SETTINGS.len()] {
             [$($show.to_string()),+]
         }
@@ -69,10 +70,11 @@ settings! {
     draining, draining: config.draining, config.draining = value::boolean(text)?;
 }
 
-/// The keys that are no part of a configuration: the preset, and those that act only at creation.
+/// The keys of a declaration file that are not part of an interface's configuration: the preset, and the settings that
+/// apply only at creation.
 const OTHER_KEYS: [&str; 3] = ["safe", "held", "first_sequence"];
 
-/// The default of every setting, with one stage.
+/// The default configuration. It includes one stage, to provide the default stage settings.
 static DEFAULTS: LazyLock<InterfaceConfig> = LazyLock::new(|| {
     let stages = vec![StageConfig::named("default".to_owned())];
     let config = InterfaceConfig {
@@ -82,23 +84,24 @@ static DEFAULTS: LazyLock<InterfaceConfig> = LazyLock::new(|| {
     completed(config).expect("the defaults are valid")
 });
 
-/// Names one setting.
+/// Identifies one setting of an interface, stage or destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
     /// A setting of the interface itself.
     Interface {
-        /// The spelling that was used. One that ends in a unit allows a number without a unit.
+        /// The name as written: the key or the protocol field. A field name that ends in a unit, such as
+        /// `keep_payload_hours`, allows a bare number as the value.
         spelling: &'static str,
         field: &'static str,
     },
-    /// `stage.NAME.KEY`.
+    /// A stage's setting, written `stage.NAME.KEY`, as `(NAME, KEY)`.
     Stage(String, String),
-    /// `destination.NAME.KEY`.
+    /// A destination's setting, written `destination.NAME.KEY`, as `(NAME, KEY)`.
     Destination(String, String),
 }
 
 impl Key {
-    /// Reads a key. Case matters only in the names of stages and destinations.
+    /// Parses a setting's key. Only the names of stages and destinations are case-sensitive.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if let Some((kind, rest)) = text.split_once('.')
             && let Some((name, key)) = rest.rsplit_once('.')
@@ -133,7 +136,7 @@ impl Key {
         })
     }
 
-    /// The protocol's field, unless it is a setting of a stage or a destination.
+    /// Returns the protocol field name of an interface setting, or `None` for a setting of a stage or destination.
     pub(crate) const fn field(&self) -> Option<&'static str> {
         match self {
             Self::Interface { field, .. } => Some(*field),
@@ -141,17 +144,17 @@ impl Key {
         }
     }
 
-    /// True if its value is a list of headers' names.
+    /// Returns true if the setting's value is a list of header names.
     pub(crate) fn lists_headers(&self) -> bool {
         matches!(self.field(), Some("indexed_headers" | "kept_headers"))
     }
 
-    /// True if both name the same setting.
+    /// Returns true if both keys denote the same setting, even if spelled differently.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self == other || self.field().is_some() && self.field() == other.field()
     }
 
-    /// True if a value for this key may have caused an error about `config`.
+    /// Returns true if this setting may be the cause of `error`, a validation error for `config`.
     pub(crate) fn causes(&self, error: &ConfigError, config: &InterfaceConfig) -> bool {
         match self {
             Self::Interface { field, .. } => error.field.split(['.', '[']).next() == Some(*field),
@@ -162,7 +165,8 @@ impl Key {
         }
     }
 
-    /// Words an error that this key's value `text` has caused with the key and the units that were written.
+    /// Rewords a validation error in terms of the key and units that the user wrote, instead of the protocol's. `text`
+    /// is the value that caused the error.
     pub(crate) fn explain(
         &self,
         text: &str,
@@ -199,7 +203,8 @@ impl Key {
         format!("{spelling} is {text}; allowed: {allowed}")
     }
 
-    /// Gives the name of a stage or a destination the case that it has in `config`, if only one fits.
+    /// Changes the stage or destination name in this key to the capitalization used in `config`, if exactly one name
+    /// matches case-insensitively.
     pub(crate) fn match_case(&mut self, config: &InterfaceConfig) {
         match self {
             Self::Stage(name, _) => match_case(name, &config.stages),
@@ -208,7 +213,7 @@ impl Key {
         }
     }
 
-    /// Sets the value of a key that is not in [`OTHER_KEYS`].
+    /// Parses `text` and stores it as this setting's value in `config`. The key must not be one of [`OTHER_KEYS`].
     pub(crate) fn set(&self, config: &mut InterfaceConfig, text: &str) -> Result<(), String> {
         match self {
             Self::Stage(name, key) => set_in(&mut config.stages, name, key, text),
@@ -218,7 +223,8 @@ impl Key {
     }
 }
 
-/// The keys of an interface's own settings, followed by the preset and those that act only at creation.
+/// Returns the keys of all interface-level settings, followed by the preset's key and the keys that apply only at
+/// creation.
 pub fn keys() -> impl Iterator<Item = &'static str> {
     SETTINGS
         .iter()
@@ -227,20 +233,20 @@ pub fn keys() -> impl Iterator<Item = &'static str> {
         .chain(OTHER_KEYS)
 }
 
-/// A key as people write it in a heading, in its usual form: `Hold Key` is `hold_key`.
+/// Normalizes a heading or key to snake case, so that `Hold Key` becomes `hold_key`.
 pub(crate) fn identifier(text: &str) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c == '-');
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
     words.join("_").to_lowercase()
 }
 
-/// Fills in the defaults and checks every value, as a node does.
+/// Fills in the defaults and validates every value, exactly as a node does.
 pub(crate) fn completed(config: InterfaceConfig) -> Result<InterfaceConfig, ConfigError> {
     interface_config_from_proto(config).map(|config| interface_config_to_proto(&config))
 }
 
-/// Lengthens the time for records to that for payloads, which it may not be below. For use where only the latter is given.
-/// Returns true if that was necessary.
+/// Raises the record retention to the payload retention if it is shorter, because records must live at least as long as
+/// payloads. Use it when only the payload retention was given. Returns true if the value changed.
 pub fn keep_records_for_payloads(config: &mut InterfaceConfig) -> bool {
     let records = match config.keep_record_hours {
         0 => limits::RECORD_HOURS_DEFAULT,
@@ -253,7 +259,7 @@ pub fn keep_records_for_payloads(config: &mut InterfaceConfig) -> bool {
     is_short
 }
 
-/// The names of the headers that are kept with records.
+/// Returns the names of the headers that are stored with message records.
 pub fn kept_headers(config: &InterfaceConfig) -> &[String] {
     config
         .kept_headers
@@ -261,8 +267,8 @@ pub fn kept_headers(config: &InterfaceConfig) -> &[String] {
         .map_or(&[], |headers| &headers.names)
 }
 
-/// Sets the kept headers. A node sends no value for none, and an unchanged configuration stays equal to the one that it
-/// sent.
+/// Sets the headers that are stored with message records, but only if they change. A node omits the field for an empty
+/// list, so writing it needlessly would make an unchanged configuration compare unequal to the node's.
 pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
     if kept_headers(config) != names {
         let names = names.to_vec();
@@ -270,23 +276,23 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
     }
 }
 
-/// Sets whether originals are kept. As with [`set_kept_headers`], an unchanged configuration stays equal to the one that
-/// a node sent.
+/// Sets whether originals are kept. Like [`set_kept_headers`], it writes the field only on a change, so that an
+/// unchanged configuration still equals the node's.
 pub fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
     if config.keep_original() != keep {
         config.keep_original = Some(keep);
     }
 }
 
-/// Sets the circuit breaker's threshold. As with [`set_kept_headers`], an unchanged configuration stays equal to the one
-/// that a node sent.
+/// Sets the circuit breaker's threshold. Like [`set_kept_headers`], it writes the field only on a change, so that an
+/// unchanged configuration still equals the node's.
 pub fn set_breaker_failures(config: &mut InterfaceConfig, failures: u32) {
     if config.breaker_failures() != failures {
         config.breaker_failures = Some(failures);
     }
 }
 
-/// The hours for which the ids of finished messages are known.
+/// Returns the number of hours for which the ids of finished messages are retained for deduplication.
 pub fn id_hours(config: &InterfaceConfig) -> u32 {
     match config.keep_id_hours() {
         0 => limits::DEDUP_HOURS as u32,
@@ -294,7 +300,8 @@ pub fn id_hours(config: &InterfaceConfig) -> u32 {
     }
 }
 
-/// Returns true if the interface is sure to know more ids than those of its last `dedup_messages`.
+/// Returns true if the interface is guaranteed to deduplicate against stored ids too, beyond its last `dedup_messages`
+/// messages.
 pub async fn stores_ids(admin: &ordo_client::Admin, config: &InterfaceConfig) -> bool {
     config.dedup_messages >= limits::DEDUP_MESSAGES_DEFAULT
         && admin
@@ -303,30 +310,32 @@ pub async fn stores_ids(admin: &ordo_client::Admin, config: &InterfaceConfig) ->
             .unwrap_or(false)
 }
 
-/// Sets the hours for ids. As with [`set_kept_headers`], an unchanged configuration stays equal to the one that a node sent.
+/// Sets the hours for which message ids are retained. Like [`set_kept_headers`], it writes the field only on a change,
+/// so that an unchanged configuration still equals the node's.
 pub fn set_id_hours(config: &mut InterfaceConfig, hours: u32) {
     if id_hours(config) != hours {
         config.keep_id_hours = Some(hours);
     }
 }
 
-/// Names the program that needs the interface, or none. As with [`set_kept_headers`], an unchanged configuration stays
-/// equal to the one that a node sent.
+/// Sets the program that manages the interface; empty for none. Like [`set_kept_headers`], it writes the field only on
+/// a change, so that an unchanged configuration still equals the node's.
 pub fn set_managed_by(config: &mut InterfaceConfig, program: &str) {
     if config.managed_by() != program {
         config.managed_by = Some(program.to_owned());
     }
 }
 
-/// Chains a stage to the one before it, or ends that. As with [`set_kept_headers`], an unchanged stage stays equal to
-/// the one that a node sent.
+/// Sets whether a stage is chained to the previous stage. Like [`set_kept_headers`], it writes the field only on a
+/// change, so that an unchanged stage still equals the node's.
 pub fn set_chained(stage: &mut StageConfig, chained: bool) {
     if stage.chained() != chained {
         stage.chained = Some(chained);
     }
 }
 
-/// Raises the omitted settings of a file whose defaults are below a setting that it gives.
+/// Raises settings that a file omits if their defaults would conflict with settings that it gives: the record retention
+/// to the payload retention, and a stage's maximum backoff to its initial backoff.
 pub(crate) fn raise_omitted(config: &mut InterfaceConfig) {
     if config.keep_record_hours == 0 {
         keep_records_for_payloads(config);
@@ -338,12 +347,12 @@ pub(crate) fn raise_omitted(config: &mut InterfaceConfig) {
     }
 }
 
-/// Formats a time for which something is kept.
+/// Formats a retention period given in hours, such as `7d`.
 pub fn hours_text(hours: u32) -> String {
     span_text(u64::from(hours) * HOUR_MS)
 }
 
-/// The configuration of an interface that is created without settings.
+/// Returns the configuration of an interface that is created without any settings.
 pub(crate) fn defaults() -> InterfaceConfig {
     InterfaceConfig {
         stages: Vec::new(),
@@ -351,7 +360,8 @@ pub(crate) fn defaults() -> InterfaceConfig {
     }
 }
 
-/// The settings of a complete configuration that differ from their defaults, as [`Key::set`] reads them.
+/// Returns the settings of a complete configuration that differ from their defaults, as `(key, text)` pairs that
+/// [`Key::set`] accepts.
 pub(crate) fn non_defaults(config: &InterfaceConfig) -> Vec<(&'static str, String)> {
     static TEXTS: LazyLock<[String; SETTINGS.len()]> = LazyLock::new(|| texts(&defaults()));
     let all = keys().zip(texts(config)).zip(TEXTS.iter());
@@ -360,19 +370,19 @@ pub(crate) fn non_defaults(config: &InterfaceConfig) -> Vec<(&'static str, Strin
         .collect()
 }
 
-/// The settings of a stage that differ from their defaults.
+/// Returns the settings of a stage that differ from their defaults, as `(key, text)` pairs.
 pub(crate) fn stage_non_defaults(stage: &StageConfig) -> Vec<(&'static str, String)> {
     differing(stage, &DEFAULTS.stages[0])
 }
 
-/// The settings of a destination that differ from their defaults.
+/// Returns the settings of a destination that differ from their defaults, as `(key, text)` pairs.
 pub(crate) fn destination_non_defaults(
     destination: &DestinationConfig,
 ) -> Vec<(&'static str, String)> {
     differing(destination, &DEFAULTS.destinations[0])
 }
 
-/// Describes what differs between two complete configurations, such as `window: 100000 → 500`.
+/// Describes each difference between two complete configurations, such as `window: 100000 → 500`.
 pub(crate) fn differences(old: &InterfaceConfig, new: &InterfaceConfig) -> Vec<String> {
     let with_names = |config: &InterfaceConfig| {
         let mut texts = texts(config);
@@ -390,13 +400,14 @@ pub(crate) fn differences(old: &InterfaceConfig, new: &InterfaceConfig) -> Vec<S
     lines
 }
 
-/// A string literal of both JSON and TOML, without characters that a terminal acts on.
+/// Quotes `text` as a string literal that is valid in both JSON and TOML, escaping characters that a terminal would
+/// interpret.
 pub(crate) fn literal(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     ordo_format::escape::json(&json).into_owned()
 }
 
-/// A list of [`literal`]s.
+/// Formats `texts` as an array of [`literal`]s.
 pub(crate) fn literals(texts: &[String]) -> String {
     let items: Vec<String> = texts.iter().map(|text| literal(text)).collect();
     format!("[{}]", items.join(", "))
@@ -432,7 +443,7 @@ fn changed(
         .collect()
 }
 
-/// A part that is new is compared with the default.
+/// Describes the changed settings of each stage or destination in `new`. A newly added one is compared with `default`.
 fn changed_parts<T: Part>(old: &[T], new: &[T], default: &T) -> Vec<String> {
     let mut lines = Vec::new();
     for part in new {

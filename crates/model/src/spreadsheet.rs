@@ -1,26 +1,27 @@
-//! CSV and XLSX files, in which no cell is a formula to a spreadsheet, or has control or bidirectional characters.
+//! Writes CSV and XLSX exports. Cells are sanitized so that none is evaluated as a formula or contains control or
+//! bidirectional characters.
 
 use csv::{QuoteStyle, Terminator, Writer, WriterBuilder};
 use ordo_format::escape::one_line;
 use rust_xlsxwriter::{Workbook, XlsxError};
 
-/// Tells spreadsheets that the file is UTF-8.
+/// The prefix that tells spreadsheets that a CSV file is UTF-8.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// Characters that a spreadsheet allows in a cell.
+/// Maximum number of characters that a spreadsheet allows in a cell.
 const CELL_CHARACTERS_MAX: usize = 32_767;
 
-/// The format of an export.
+/// The file format of a spreadsheet export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// A spreadsheet guesses the type of each cell, and so changes values that look like numbers.
+    /// CSV. A spreadsheet guesses each cell's type, and so may alter values that look like numbers.
     Csv,
-    /// All cells are text.
+    /// An Excel workbook in which every cell has the type text.
     Xlsx,
 }
 
 impl Format {
-    /// The extension of a file's name.
+    /// Returns the file name extension, without the dot.
     pub const fn extension(self) -> &'static str {
         match self {
             Self::Csv => "csv",
@@ -28,7 +29,7 @@ impl Format {
         }
     }
 
-    /// The media type.
+    /// Returns the media type for a `Content-Type` header.
     pub const fn media_type(self) -> &'static str {
         match self {
             Self::Csv => "text/csv; charset=utf-8",
@@ -36,7 +37,7 @@ impl Format {
         }
     }
 
-    /// Builds a file in memory. The caller bounds its rows and columns, far below the limits of a spreadsheet.
+    /// Builds a file in memory. The caller must keep the numbers of rows and columns well below a spreadsheet's limits.
     pub fn file(self, headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Vec<u8> {
         if self == Self::Xlsx {
             return workbook(headings, rows).expect("the cells fit, and are written to memory");
@@ -53,7 +54,7 @@ fn workbook(
 ) -> Result<Vec<u8>, XlsxError> {
     let mut workbook = Workbook::new();
     let sheet = workbook.add_worksheet();
-    // With this format a cell also stays text when someone edits it.
+    // The number format `@` keeps a cell as text even after someone edits it.
     let text = rust_xlsxwriter::Format::new().set_num_format("@");
     sheet.write_row_with_format(0, 0, headings.iter().copied(), &text.clone().set_bold())?;
     for (row, cells) in (1..).zip(rows) {
@@ -66,12 +67,12 @@ fn workbook(
     workbook.save_to_buffer()
 }
 
-/// A CSV file, built in memory. The caller bounds its rows.
+/// A CSV file that is built in memory. The caller must limit the number of rows.
 #[derive(Debug)]
 pub struct Sheet(Writer<Vec<u8>>);
 
 impl Sheet {
-    /// Starts a file with its headings.
+    /// Starts a CSV file with a row of column headings.
     pub fn new(columns: &[&str]) -> Self {
         let writer = WriterBuilder::new()
             .quote_style(QuoteStyle::Always)
@@ -90,15 +91,16 @@ impl Sheet {
         written.expect("writing to memory cannot fail");
     }
 
-    /// Ends the file.
+    /// Finishes the file and returns its contents.
     pub fn into_bytes(self) -> Vec<u8> {
         let bytes = self.0.into_inner();
         bytes.expect("writing to memory cannot fail")
     }
 }
 
-/// Escapes special characters, and puts an apostrophe before what would start a formula. A spreadsheet that splits at
-/// semicolons ignores the quotes, so a cell can also start after one.
+/// Guards a cell against formula injection: escapes special characters, and inserts an apostrophe before any character
+/// that would start a formula. This also applies after each semicolon, because a spreadsheet that splits at semicolons
+/// ignores the quotes.
 fn defused(cell: &str) -> String {
     let mut text = String::with_capacity(cell.len());
     let mut may_start = true;

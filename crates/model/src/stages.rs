@@ -1,4 +1,4 @@
-//! Stages that a live change has removed, and warnings about stages that no worker serves.
+//! Stages that were removed while messages still need them, and warnings about stages that no worker serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,7 @@ impl From<proto::RemovedStage> for RemovedStage {
     }
 }
 
-/// The names of a configuration's stages.
+/// Returns the names of the stages in a configuration.
 pub fn names(config: Option<&InterfaceConfig>) -> Vec<String> {
     config
         .iter()
@@ -63,7 +63,8 @@ pub fn names(config: Option<&InterfaceConfig>) -> Vec<String> {
         .collect()
 }
 
-/// The stages that an interface may need after an update to `config`; none if that keeps its stages.
+/// Returns the stages that will need workers after the interface is updated to `config`, including old stages that
+/// unreleased messages still pass. Empty if the stages do not change.
 pub fn needed_after(interface: &proto::Interface, config: &InterfaceConfig) -> Vec<String> {
     let before = names(interface.config.as_ref());
     let mut needed = names(Some(config));
@@ -83,7 +84,7 @@ pub fn needed_after(interface: &proto::Interface, config: &InterfaceConfig) -> V
     needed
 }
 
-/// Warns of each stage that an interface needs and no connected worker serves.
+/// Returns a warning for each of `stages` that no connected worker serves for this interface.
 pub async fn unserved(admin: &Admin, interface: &str, stages: &[String]) -> Vec<String> {
     unserved_of_many(admin, vec![(interface, stages)])
         .await
@@ -91,7 +92,8 @@ pub async fn unserved(admin: &Admin, interface: &str, stages: &[String]) -> Vec<
         .collect()
 }
 
-/// The same for many interfaces: each warning with those that it applies to.
+/// Checks many `(interface, stages)` pairs for stages that no connected worker serves. Returns a map from each warning
+/// to the affected interfaces.
 pub async fn unserved_of_many(
     admin: &Admin,
     mut needed: Vec<(&str, &[String])>,

@@ -1,4 +1,4 @@
-//! Formatting values for people.
+//! Formats values as human-readable text.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -6,33 +6,34 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use chrono::DateTime;
 use ordo_client::proto;
 
-/// Stands for contents that the caller may not see.
+/// The placeholder for message contents that the caller may not see.
 pub const WITHHELD: &str = "withheld (needs the role reader)";
 
-/// Formats contents, such as a key, which a node may have withheld.
+/// Returns `text`, such as a message key, or a placeholder if the node withheld it.
 pub fn contents(text: &str, withheld: bool) -> String {
     if withheld { WITHHELD } else { text }.to_owned()
 }
 
-/// Milliseconds since 1970, by this machine's clock.
+/// Returns the current time in milliseconds since 1970, by this machine's clock.
 pub fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Formats a UUID; empty if there is none.
+/// Formats 16 bytes as a UUID; returns an empty string for any other length.
 pub fn uuid(bytes: &[u8]) -> String {
     ordo_client::Uuid::from_slice(bytes)
         .map(|id| id.to_string())
         .unwrap_or_default()
 }
 
-/// The word for an enumerated value: `MESSAGE_STATUS_READY` with the prefix `MESSAGE_STATUS_` is `ready`.
+/// Converts a protobuf enum name to a lowercase word: `MESSAGE_STATUS_READY` with the prefix `MESSAGE_STATUS_` becomes
+/// `ready`.
 pub fn word(name: &str, prefix: &str) -> String {
     name.strip_prefix(prefix).unwrap_or(name).to_lowercase()
 }
 
-/// Formats milliseconds since 1970 for people; empty for 0.
+/// Formats milliseconds since 1970 as a human-readable UTC time; empty for 0.
 pub fn time(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms)
         .ok()
@@ -42,12 +43,12 @@ pub fn time(unix_ms: u64) -> String {
         .unwrap_or_default()
 }
 
-/// Formats milliseconds since 1970 as in RFC 3339; empty for 0.
+/// Formats milliseconds since 1970 as an RFC 3339 timestamp; empty for 0.
 pub fn iso_time(unix_ms: u64) -> String {
     time(unix_ms).replace(" UTC", "Z").replace(' ', "T")
 }
 
-/// Formats a time span for people: `350 ms`, `4.2 s`, `3 min 20 s`, `2 h 5 min`, `3 d 4 h`.
+/// Formats a duration in human-readable form: `350 ms`, `4.2 s`, `3 min 20 s`, `2 h 5 min`, `3 d 4 h`.
 pub fn span(ms: u64) -> String {
     let seconds = ms / 1_000;
     let minutes = ms / 60_000;
@@ -61,7 +62,7 @@ pub fn span(ms: u64) -> String {
     }
 }
 
-/// Formats a number of bytes for people.
+/// Formats a number of bytes in human-readable form, such as `1.5 KiB`.
 pub fn bytes(count: u64) -> String {
     match count {
         0..1_024 => format!("{count} B"),
@@ -71,7 +72,7 @@ pub fn bytes(count: u64) -> String {
     }
 }
 
-/// Headers by name.
+/// Converts protocol headers to a map from name to value.
 pub fn headers(headers: &[proto::Header]) -> BTreeMap<String, String> {
     headers
         .iter()
@@ -88,7 +89,7 @@ pub fn unless_zero(number: u64) -> String {
     }
 }
 
-/// Warns that a message arrives after later ones with its key.
+/// Formats the warning that a message will arrive after `count` later messages with the same key.
 pub fn overtaken(count: u64) -> String {
     let later = match count {
         1 => "1 later message with the same key is".to_owned(),
@@ -97,7 +98,8 @@ pub fn overtaken(count: u64) -> String {
     format!("warning: out of order within a key: {later} delivered first")
 }
 
-/// The warning for a message that is sent again after later records have expired.
+/// The warning for resending a message when the records of later messages have expired, so that the order cannot be
+/// checked.
 pub const ORDER_UNKNOWN: &str = "Later records have expired, so it is unknown whether later messages with the same key were \
                                  delivered. Check at the receiver that no canceled order comes back.";
 

@@ -1,4 +1,4 @@
-//! Reads times that people type. A time always has its zone, so it names one instant.
+//! Parses timestamps that users type. A time zone is required, so that each timestamp denotes exactly one instant.
 
 use chrono::{DateTime, NaiveDateTime, TimeDelta};
 
@@ -9,7 +9,8 @@ const FORMATS: [&str; 4] = [
     "%Y-%m-%dT%H:%M",
 ];
 
-/// Parses a time with its zone to milliseconds since 1970: as in RFC 3339, or as commands and pages show it.
+/// Parses a timestamp with a time zone into milliseconds since 1970. Accepts RFC 3339, and the format that the command
+/// line and the console display.
 pub fn parse_time(text: &str) -> Option<u64> {
     if let Ok(time) = DateTime::parse_from_rfc3339(text) {
         return u64::try_from(time.timestamp_millis()).ok();
@@ -20,7 +21,7 @@ pub fn parse_time(text: &str) -> Option<u64> {
     u64::try_from(utc.and_utc().timestamp_millis()).ok()
 }
 
-/// Reads `Z`, `UTC`, `UTC+2`, `UTC-3:30` or `+02:00`.
+/// Parses a UTC offset such as `Z`, `UTC`, `UTC+2`, `UTC-3:30` or `+02:00`.
 fn offset(zone: &str) -> Option<TimeDelta> {
     if matches!(zone, "Z" | "UTC") {
         return Some(TimeDelta::zero());

@@ -1,4 +1,4 @@
-//! What became of messages, a line for each.
+//! The events of a watch stream, which report the outcome of each message, one per line.
 
 use ordo_client::proto;
 use serde::Serialize;
@@ -53,7 +53,8 @@ impl From<proto::WatchEvent> for WatchEvent {
 }
 
 impl WatchEvent {
-    /// For people: `2026-01-05 08:00:00.000 UTC  rad #17 skipped for lab: attempts; it may still come`.
+    /// Formats the event as a human-readable line: `2026-01-05 08:00:00.000 UTC  rad #17 skipped for lab: attempts; it
+    /// may still be delivered`.
     pub fn line(&self) -> String {
         let mut text = format!(
             "{}  {} #{} {}",
@@ -74,7 +75,8 @@ impl WatchEvent {
         if self.may_come && self.kind == "skipped" {
             text.push_str("; it may still be delivered");
         }
-        // Any other failure or refusal leaves a dead letter, which may still come.
+        // A failure or refusal that is not final leaves a dead letter, which sets `may_come`. This one must therefore
+        // be final.
         if !self.may_come && (self.kind == "failed" || self.reason == "refused") {
             text.push_str("; the rejection is final");
         }

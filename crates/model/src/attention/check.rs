@@ -1,11 +1,11 @@
-//! The result of a monitoring plugin, as Nagios, Icinga and others read it.
+//! The cluster's health as the result of a monitoring plugin, in the format that Nagios and Icinga read.
 
 use ordo_format::escape::one_line;
 use ordo_wire::units::counted;
 
 use super::{Attention, Severity};
 
-/// A plugin's state. The value is its exit status.
+/// The state that a monitoring plugin reports. The discriminant is the plugin's exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum CheckState {
@@ -15,21 +15,21 @@ pub enum CheckState {
     Warning = 1,
     /// A problem is critical, or no node answers.
     Critical = 2,
-    /// The check could not be made.
+    /// The check could not be performed.
     Unknown = 3,
 }
 
-/// A state, and the one line that explains it.
+/// The result of a monitoring plugin: a state and one line of explanation.
 #[derive(Debug)]
 pub struct Check {
-    /// The state.
+    /// The state, which is also the plugin's exit status.
     pub state: CheckState,
-    /// The line, with performance data after `|` if there is any.
+    /// The line to print, with any performance data after a `|`.
     pub line: String,
 }
 
 impl Check {
-    /// Creates a result without performance data.
+    /// Creates a monitoring plugin result without performance data.
     pub fn new(state: CheckState, text: &str) -> Self {
         let word = match state {
             CheckState::Ok => "OK",
@@ -37,7 +37,7 @@ impl Check {
             CheckState::Critical => "CRITICAL",
             CheckState::Unknown => "UNKNOWN",
         };
-        // HL7 errors are full of the character that begins the performance data.
+        // In the plugin format, `|` starts the performance data. Replace it, because HL7 error texts often contain it.
         let line = format!("ORDO {word} - {}", one_line(text).replace('|', "¦"));
         Self { state, line }
     }

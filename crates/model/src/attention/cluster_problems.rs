@@ -8,10 +8,11 @@ use ordo_wire::gateway_report;
 use ordo_wire::tolerance::Cause;
 use ordo_wire::units::counted;
 
-/// Milliseconds by which this machine's clock may differ from the time of the leader's survey.
+/// Largest tolerated difference between this machine's clock and the leader's, in milliseconds.
 const OWN_CLOCK_MS_MAX: u64 = 60_000;
 
-/// The severity, the sentence and the section of the troubleshooting page.
+/// Returns, for a kind of cluster problem, the severity, a one-sentence summary and the anchor of the section on the
+/// troubleshooting page.
 const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
     use Severity::{Critical, Warning};
     match kind {
@@ -147,6 +148,7 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
     }
 }
 
+/// Derives the cluster's problems from `status`, merging the nodes' reports of the same kind into one problem.
 pub(super) fn of(status: &Status) -> Vec<Problem> {
     if status.nodes.is_empty() {
         return vec![no_cluster(status)];
@@ -166,11 +168,13 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
         let kind = reported.kind();
         let text = &reported.text;
         let is_about = |node: &&Member| node.node_id == reported.unreachable_node_id;
-        // The leader reports a hold for the interfaces, with their number.
+        // Skip what is reported elsewhere: a restore hold is listed among the interface problems, and a node that is
+        // down already has a problem above.
         if kind == Kind::RestoreHold || down.iter().any(is_about) {
             continue;
         }
-        // A leader that cannot commit leaves clients waiting too, and their network is not the cause.
+        // Clients also appear cut off when there is no quorum or the leader cannot commit. Do not blame their network
+        // in that case.
         let has_no_quorum = problems.iter().any(|problem| problem.kind == "no_quorum");
         let cannot_commit = || {
             status
@@ -200,7 +204,8 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
     name_the_stall(status, &mut problems);
     problems.extend(too_few_voters(status));
     problems.extend(notices(status));
-    // The remedies for the rest, such as starting more nodes, are wrong for a cluster that was replaced.
+    // Hide all other problems of a superseded cluster, because their remedies, such as starting more nodes, would be
+    // wrong.
     if status.is_superseded() {
         problems.retain(|problem| problem.kind == "superseded");
     }
@@ -244,8 +249,9 @@ const fn advice(kind: Kind) -> &'static str {
     }
 }
 
-/// Puts what names the node or link into the sentence of a stall. Where the cluster stands still, that comes first,
-/// since a monitoring plugin shows only one sentence.
+/// Moves disk and commit stalls to the front of `problems`, and replaces their generic sentence with the details, which
+/// name the node or link. A monitoring plugin shows only one sentence. A stall becomes critical if no quorum confirms
+/// the status.
 fn name_the_stall(status: &Status, problems: &mut [Problem]) {
     for kind in ["storage_stalled", "commits_stalled"] {
         let Some(place) = problems.iter().position(|problem| problem.kind == kind) else {
@@ -260,7 +266,7 @@ fn name_the_stall(status: &Status, problems: &mut [Problem]) {
     }
 }
 
-/// The members that other nodes reach, and this machine does not.
+/// Returns a problem if this machine cannot reach members that other nodes can reach.
 fn unreachable_from_here(status: &Status) -> Option<Problem> {
     let hidden = status
         .nodes
@@ -299,15 +305,16 @@ fn unreachable_from_here(status: &Status) -> Option<Problem> {
     Some(problem)
 }
 
-/// Returns true if some voters do not reach each other, and a voter that reaches them could lead but does not.
+/// Returns true if some voters cannot reach each other, and a voter other than the leader reaches both sides while the
+/// leader does not.
 fn is_split(status: &Status) -> bool {
     let leader_id = status.unreachable_leader_id.unwrap_or(status.leader_id);
     let joining = || status.nodes.iter().filter(|node| node.joins_split_voters);
     joining().next().is_some() && joining().all(|node| node.node_id != leader_id)
 }
 
-/// A transfer to each healthy voter that this machine and all cut-off clients reach. While voters are split, it must
-/// reach both sides, and may be a tie-breaker.
+/// Suggests a leadership transfer to each healthy voter that this machine and all cut-off clients can reach. If the
+/// voters are partitioned, the target must reach both sides, and may then be a node that normally avoids leadership.
 fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
     let is_reached = |node: &&Member| {
         let reported = status.typed_problems.iter();
@@ -331,7 +338,8 @@ fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
     })
 }
 
-/// The cluster would tolerate less than it is set up for even if all its voters were healthy.
+/// Returns a problem if the cluster has too few voters to tolerate the configured number of failures, even with all
+/// voters healthy.
 fn too_few_voters(status: &Status) -> Option<Problem> {
     let tolerance = status
         .tolerance
@@ -463,7 +471,7 @@ fn nodes_down(status: &Status, down: &[&Member]) -> Option<Problem> {
 fn unreachable(down: &[&Member]) -> Vec<String> {
     let line = |node: &&Member| {
         let why = node.unreachable.as_deref().unwrap_or_default();
-        // The client's errors begin with the address.
+        // The client library's errors begin with the address. Strip it so that the line does not repeat it.
         let at = format!("{}: ", node.public_address);
         let why = why.strip_prefix(&at).unwrap_or(why);
         format!("node {} at {at}{why}", node.node_id)
@@ -489,8 +497,9 @@ fn lagging(status: &Status) -> Option<Problem> {
     })
 }
 
-/// A notice if the leader's time is far outside the interval in which it was asked. It also covers a single node, and
-/// nodes whose clocks are all wrong.
+/// Returns a notice if the leader's timestamp `leader_ms` lies far outside the local times at which the request was
+/// sent and answered. Unlike the nodes' comparison among themselves, this also detects a wrong clock on a single-node
+/// cluster, or on all nodes at once.
 pub(super) fn own_clock(leader_ms: u64, [asked_ms, answered_ms]: [u64; 2]) -> Option<Problem> {
     let nearest_ms = leader_ms.clamp(asked_ms.min(answered_ms), asked_ms.max(answered_ms));
     let difference_ms = leader_ms.abs_diff(nearest_ms);
@@ -508,7 +517,7 @@ pub(super) fn own_clock(leader_ms: u64, [asked_ms, answered_ms]: [u64; 2]) -> Op
     })
 }
 
-/// Changes that an operator has begun and not finished.
+/// Returns notices about changes that an operator has begun but not finished, such as an upgrade.
 fn notices(status: &Status) -> Vec<Problem> {
     let notice = |kind, sentence| problem(kind, Severity::Notice, sentence, "troubleshooting");
     let mut notices = Vec::new();
@@ -524,7 +533,8 @@ fn notices(status: &Status) -> Vec<Problem> {
             )
         });
     }
-    // Nodes before version 0.3 do not compare their modes themselves. Both sentences begin with the key.
+    // Nodes before version 0.3 do not compare their TLS and access modes, so the client does. Drop the client's warning
+    // if a node reports the same setting. Both texts begin with the setting's key.
     let is_reported = |warning: &String| {
         let mut reported = status.typed_problems.iter();
         let key = warning.split(' ').next();

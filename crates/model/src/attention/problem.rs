@@ -1,4 +1,4 @@
-//! One cause of trouble.
+//! A problem that needs attention: its cause, severity, affected interfaces and remedies.
 
 use ordo_client::proto::{self, ProblemKind};
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// Its name in JSON.
+    /// Returns the severity's name as it appears in JSON.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Notice => "notice",
@@ -103,7 +103,8 @@ pub struct OutageShare {
     pub interfaces: u64,
 }
 
-/// What is left of a problem without the messages of an outage; `None` if it has no others.
+/// Subtracts the messages that failed in an outage from a problem's counts, because the outage is a separate problem.
+/// Returns `None` if nothing remains.
 pub fn without_outage(problem: &proto::Problem) -> Option<proto::Problem> {
     let share = problem.in_outage.unwrap_or_default();
     (share.interfaces == 0 || share.interfaces < problem.interfaces).then(|| proto::Problem {
@@ -130,7 +131,8 @@ pub struct Example {
 }
 
 impl Problem {
-    /// Converts a problem that was found at `now_ms` among the interfaces with `prefix`.
+    /// Converts a problem that the leader found at `now_ms` among the interfaces under `prefix`, and adds a sentence,
+    /// advice and commands.
     pub fn new(wire: proto::Problem, prefix: &str, now_ms: u64) -> Self {
         let kind = wire.kind();
         let share = wire.in_outage.unwrap_or_default();
@@ -190,8 +192,8 @@ impl Problem {
         }
     }
 
-    /// The problem as people see it, for whom the messages of an outage are listed only with that. It is `None` if it has
-    /// no other messages.
+    /// Returns the problem for display, with the messages that failed in an outage subtracted, because they are shown
+    /// under the outage's problem. Returns `None` if nothing remains.
     pub fn shown(&self) -> Option<Self> {
         let share = self.in_outage;
         (share.interfaces == 0 || share.interfaces < self.interfaces).then(|| Self {
@@ -204,7 +206,8 @@ impl Problem {
     }
 }
 
-/// The section that the kind's rule in `cluster/monitoring/alerts.yml` links to.
+/// Returns the anchor of the troubleshooting section for a kind of problem. The kind's alert rule in
+/// `cluster/monitoring/alerts.yml` links to the same section.
 const fn troubleshooting(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Quarantined => "quarantine",

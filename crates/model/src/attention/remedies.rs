@@ -1,4 +1,5 @@
-//! The commands that examine or fix a problem of interfaces. Each selects only what the problem affects.
+//! The advice and commands that are suggested for a problem of interfaces. Each command selects only what the problem
+//! affects.
 
 mod dependency;
 
@@ -14,10 +15,10 @@ use crate::holds::{HoldAction, HoldSelection};
 use crate::instance;
 use crate::resume::KEEP_OPERATOR_HOLD;
 
-/// How the reason begins if a gateway has refused a message for its size.
+/// The start of a problem's reason when a gateway has refused a message as too large.
 const OVERSIZED: &str = "limited to";
 
-/// What a purpose says about a command that keeps the order of keys by sending messages twice.
+/// The text appended to a remedy's purpose if the command restores per-key order by delivering later messages again.
 const REPEATING: &str = ", and repeat the later delivered messages of their keys";
 
 /// A command that can be run as it is.
@@ -38,12 +39,13 @@ impl Remedy {
     }
 }
 
-/// True for the reason of a dead letter by which a JMS bridge reports on its error queue. A redrive would only repeat it.
+/// Returns true if `reason` belongs to a dead letter with which a JMS bridge reports that it moved messages to the
+/// broker's error queue. Redriving such a dead letter would only repeat the report.
 pub(super) fn is_of_error_queue(reason: &str) -> bool {
     reason.starts_with("route ") && reason.contains(" moved messages to the error queue ")
 }
 
-/// What to do that no command does.
+/// Returns advice on the steps that no command can perform, or an empty string if there is none.
 pub(super) fn advice(problem: &proto::Problem) -> &'static str {
     match problem.kind() {
         ProblemKind::DependencyFailing if problem.waiting > 0 => {
@@ -178,7 +180,7 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
     }
 }
 
-/// The commands for a problem that was found among the interfaces with `prefix`.
+/// Returns the commands to suggest for a problem that was found among the interfaces under `prefix`.
 pub(super) fn of(problem: &proto::Problem, prefix: &str) -> Vec<Remedy> {
     let first = problem.examples.first().cloned().unwrap_or_default();
     let commands = Commands {
@@ -196,8 +198,8 @@ pub(super) fn of(problem: &proto::Problem, prefix: &str) -> Vec<Remedy> {
     remedies
 }
 
-/// Adds the command that ends the hold of a restore, if one problem has all held interfaces. With several, a prefix
-/// would also select those of the others.
+/// Adds the command that ends the restore hold, if a single problem covers all held interfaces. With several such
+/// problems, the command's prefix would also select the interfaces of the other problems.
 pub(super) fn add_release(problems: &mut [Problem], prefix: &str) {
     let mut held = problems
         .iter_mut()
@@ -211,12 +213,13 @@ pub(super) fn add_release(problems: &mut [Problem], prefix: &str) {
     }
 }
 
-/// Reads the reason of a restore hold, which names what is held.
+/// Returns true if a restore hold includes ingest. `held` is the problem's reason, which names what is held.
 fn is_ingest_held(held: &str) -> bool {
     held.starts_with("ingest")
 }
 
-/// Ingest comes first, so that senders resend before anything is delivered.
+/// Returns the purpose and the command-line option of the next step in ending a restore hold. Ingest is released first,
+/// so that senders can resend before anything is delivered.
 fn next_release(held: &str) -> (&'static str, &'static str) {
     if is_ingest_held(held) {
         (
@@ -231,10 +234,12 @@ fn next_release(held: &str) -> (&'static str, &'static str) {
     }
 }
 
+// Builds the suggested commands for one problem.
 struct Commands<'a> {
     problem: &'a proto::Problem,
     prefix: &'a str,
-    /// The commands then name the interface: the problem may be its part of a larger group.
+    /// True if the problem affects one interface. Commands then select that interface by name, because the problem's id
+    /// may also match interfaces outside this listing.
     is_single: bool,
     first: proto::ProblemExample,
 }
@@ -249,7 +254,7 @@ impl Commands<'_> {
                 vec![why(), self.for_first("Repair it", "interface repair", "")]
             }
             ProblemKind::DestinationUnreachable | ProblemKind::DestinationRetrying => {
-                // Each automatic retry raises the turn, so a printed one would soon be stale.
+                // Omit `--turn`: each automatic retry raises the turn, so a printed value would soon be stale.
                 [self.resume("Retry now", "")]
                     .into_iter()
                     .chain(self.skip_head())
@@ -376,12 +381,12 @@ impl Commands<'_> {
         }
     }
 
-    /// The options that select the problem's interfaces.
+    /// Returns the command-line options that select the problem's interfaces.
     fn group(&self) -> String {
         option("problem", &self.problem.id) + &option("prefix", self.prefix)
     }
 
-    /// A command about the first interface.
+    /// Builds a command for the first affected interface.
     fn for_first(&self, purpose: &str, command: &str, options: &str) -> Remedy {
         let command = about(command, &self.first.interface, "", options);
         if self.is_single {
@@ -391,7 +396,8 @@ impl Commands<'_> {
         }
     }
 
-    /// A command about the only interface, or else about all with the prefix.
+    /// Builds a command for the affected interface if there is only one, and otherwise for all interfaces under the
+    /// prefix.
     fn for_all(&self, purpose: &str, command: &str, options: &str) -> Remedy {
         if self.is_single {
             return self.for_first(purpose, command, options);
@@ -400,7 +406,8 @@ impl Commands<'_> {
         Remedy::new(purpose, command)
     }
 
-    /// A retry gives a stage the same contents again, which does not help if an earlier stage has spoiled them.
+    /// Suggests a redrive from the messages' originals, if one is possible. A plain retry gives the stage the same
+    /// contents again, which does not help if an earlier stage corrupted them.
     fn restart(&self) -> Option<Remedy> {
         let group = option("group", &self.problem.restartable_group);
         let purpose = &format!(
@@ -410,6 +417,8 @@ impl Commands<'_> {
         (!group.is_empty()).then(|| self.for_all(purpose, "dlq redrive", &options))
     }
 
+    /// Returns the option that preserves per-key order by repeating later messages, or an empty string if the cluster
+    /// cannot do that.
     const fn in_order(&self) -> &'static str {
         if self.problem.can_be_repaired {
             " --repeat-later"
@@ -418,7 +427,7 @@ impl Commands<'_> {
         }
     }
 
-    /// What [`Self::in_order`] adds to a command's purpose.
+    /// Returns the text to append to a remedy's purpose when the command includes the option from [`Self::in_order`].
     const fn repeating(&self) -> &'static str {
         if self.problem.can_be_repaired {
             REPEATING
@@ -437,6 +446,7 @@ impl Commands<'_> {
         )
     }
 
+    /// Suggests commands for a receiver that has lost acknowledged messages.
     fn mend_behind(&self) -> Vec<Remedy> {
         let destination = &self.problem.destination;
         let [mut resend, resume] = Behind::commands(
@@ -476,7 +486,8 @@ impl Commands<'_> {
         self.for_first(purpose, "delivery resume", &options)
     }
 
-    /// Offered where the consumer's reason names the message, which may then be the cause.
+    /// Suggests skipping the destination's next message, but only if the consumer's reason names a message, which may
+    /// then be the cause.
     fn skip_head(&self) -> Option<Remedy> {
         let options = format!(
             "{} --sequence {} --turn {}{}",
@@ -494,7 +505,8 @@ impl Commands<'_> {
         })
     }
 
-    /// It names no turn, which each probe raises.
+    /// Suggests dead-lettering the message that keeps suspending a stage or destination. The command omits `--turn`,
+    /// because each probe raises the turn.
     fn skip_suspect(&self) -> Option<Remedy> {
         let first = &self.first;
         let rest = format!(
@@ -530,7 +542,7 @@ impl Commands<'_> {
                 format!("ordo delivery resume{} --operator-holds", self.group()),
             );
         }
-        // Without the turn, which the end of another hold would make stale.
+        // Omit `--turn`, which would become stale if another hold ended first.
         let options = option("destination", &self.problem.destination)
             + &instance::option(&self.first.instance)
             + &hold_with(&self.problem.reason);
@@ -541,7 +553,8 @@ impl Commands<'_> {
         )
     }
 
-    /// `ordo resolve` cannot take a name that looks like an option.
+    /// Suggests retrying the held message of a single interface. Returns `None` if the interface's name starts with
+    /// `-`, because `ordo resolve` would parse it as an option.
     fn retry(&self) -> Option<Remedy> {
         let sequence = self.first.sequence;
         let turn = self.first.turn;
@@ -561,7 +574,7 @@ impl Commands<'_> {
         }
     }
 
-    /// The decisions about all holds of the problem, and their list.
+    /// Suggests commands that retry, skip or list all of the problem's holds.
     fn decide_all(&self) -> Vec<Remedy> {
         let selection = self.selection();
         let retry = selection.command(HoldAction::Retry).map(|command| {
@@ -584,7 +597,8 @@ impl Commands<'_> {
         let list = format!(" --outcome rejected{destination}");
         let mut remedies =
             vec![self.for_first("List the rejected messages", "message list", &list)];
-        // A name that looks like an option has to come last, where the sequence belongs.
+        // An interface name that starts with `-` must be the last argument, but these commands need the sequence after
+        // the name.
         if !self.first.interface.starts_with('-') {
             let instance = instance::option(&self.first.instance);
             let oldest = format!(" {}{destination}{instance}", self.first.sequence);
@@ -620,7 +634,7 @@ impl Commands<'_> {
             self.for_all(purpose, command, &format!("{group}{more}"))
         };
         let mut remedies = vec![dlq("List them", "dlq list", " --limit 20")];
-        // Parked messages follow the decision about their key.
+        // Do not suggest a redrive or discard: parked messages are resolved together with their held key.
         if self.problem.cause() == proto::DeadLetterCause::HeldKey {
             return remedies;
         }

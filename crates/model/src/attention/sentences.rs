@@ -1,13 +1,13 @@
-//! What a problem of interfaces means, in one sentence.
+//! Describes a problem of interfaces in one sentence.
 
 use ordo_client::proto::{self, DeadLetterCause, ProblemKind};
 use ordo_wire::units::counted;
 
 use crate::span;
 
-/// Most characters of a reason in a sentence.
+/// Maximum number of characters of a reason that a sentence quotes.
 const REASON_CHARS_MAX: usize = 200;
-/// How the gateway and the operating system say that nothing has answered, in lower case.
+/// Lowercase phrases in gateway and operating system errors which show that the receiver did not respond.
 const UNANSWERED: [&str; 6] = [
     "no connection to ",
     "no acknowledgement",
@@ -17,7 +17,8 @@ const UNANSWERED: [&str; 6] = [
     "connection refused",
 ];
 
-/// Formats as `500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting): REASON`.
+/// Formats a problem as `500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting):
+/// REASON`.
 pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
     let mut text = statement(problem, now_ms);
     if problem.waiting > 0 {
@@ -46,7 +47,8 @@ pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
     }
 }
 
-/// Returns true if the problem's reason is an example of failures that may differ in their error codes.
+/// Returns true if the problem groups several failures whose reasons may differ, for example in an error code, so that
+/// the quoted reason is only an example.
 pub(super) fn has_similar_reasons(problem: &proto::Problem) -> bool {
     let failures = match problem.kind() {
         ProblemKind::DeadLetters | ProblemKind::KeysHeld => problem.count,
@@ -58,14 +60,16 @@ pub(super) fn has_similar_reasons(problem: &proto::Problem) -> bool {
     failures > 1 && crate::reasons::may_differ(&problem.reason)
 }
 
-/// Returns true if it is known that the receiver has not answered. The lack of a reply does not show that, since most
-/// consumers pass on none: a read-only database looks the same as one that is down.
+/// Returns true if the problem's reason shows that the receiver did not respond. A missing reply is not enough
+/// evidence, because most consumers never forward replies: a read-only database would look the same as one that is
+/// down.
 pub(super) fn is_unanswered(problem: &proto::Problem) -> bool {
     let reason = problem.reason.to_ascii_lowercase();
     !problem.has_answered && UNANSWERED.iter().any(|phrase| reason.contains(*phrase))
 }
 
-/// Returns true if a stuck delivery's consumer has said that it waits for its receiver, so the consumer does not hang.
+/// Returns true if the consumer of a stuck delivery has reported that it is waiting for the receiver, which shows that
+/// the consumer is not hung.
 pub(super) const fn is_reported_delay(problem: &proto::Problem) -> bool {
     problem.waiting > 0 && !problem.reason.is_empty()
 }
@@ -211,7 +215,8 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
     }
 }
 
-/// Formats as `stage enrich`, `stage enrich for lab/*`, `receiver lis:2575` or `destination lab`.
+/// Formats the problem's dependency as `stage enrich`, `stage enrich for lab/*`, `receiver lis:2575` or
+/// `destination lab`.
 fn dependency(problem: &proto::Problem) -> String {
     match (problem.stage.as_str(), problem.dependency.as_str()) {
         ("", "") if problem.destination.is_empty() => "a removed stage or destination".to_owned(),

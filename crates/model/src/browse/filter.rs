@@ -1,12 +1,12 @@
-//! What a list of messages is filtered by, and the text forms of those filters.
+//! Filters for message lists, and parsers for their text forms.
 
 use bytes::Bytes;
 use ordo_client::proto::{BrowseMessagesRequest, Header, OutcomeFilter, PayloadFilter};
 
-/// Bytes of the text that payloads are searched for.
+/// Maximum length of the search text in a payload filter, in bytes.
 const VALUE_BYTES_MAX: usize = 1_024;
 
-/// The outcomes that can be selected, by name.
+/// The outcomes that a filter can select, each with the name that users type.
 pub const OUTCOMES: [(&str, OutcomeFilter); 8] = [
     ("delivered", OutcomeFilter::Delivered),
     ("failed", OutcomeFilter::Failed),
@@ -18,35 +18,37 @@ pub const OUTCOMES: [(&str, OutcomeFilter); 8] = [
     ("rejected", OutcomeFilter::Rejected),
 ];
 
-/// A message is listed if it passes every filter that is given. The default lists all messages.
+/// The conditions that a message must all meet to be listed. The default filter matches all messages.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     /// Only interfaces whose names start with this.
     pub prefix: String,
-    /// Only this interface. Not together with `prefix`.
+    /// Only the interface with this name. Mutually exclusive with `prefix`.
     pub interface: String,
-    /// Accepted at or after this time, in milliseconds since 1970; 0: no bound.
+    /// Only messages accepted at or after this time, in milliseconds since 1970; 0 for no bound.
     pub accepted_from_ms: u64,
-    /// Accepted before this time; 0: no bound.
+    /// Only messages accepted before this time, in milliseconds since 1970; 0 for no bound.
     pub accepted_before_ms: u64,
-    /// Accepted, or completed or failed in a stage, at or after this time; 0: no bound.
+    /// Only messages that were accepted, or that completed or failed a stage, at or after this time; 0 for no bound.
     pub processed_from_ms: u64,
-    /// Not delivered before this time, to `destination` or else to all destinations; 0: no bound.
+    /// Excludes messages that were delivered before this time to `destination`, or to all destinations if that is
+    /// empty; 0 for no bound.
     pub delivered_from_ms: u64,
-    /// The outcome for `destination`, or else for any destination.
+    /// Only messages with this outcome at `destination`, or at any destination if that is empty.
     pub outcome: OutcomeFilter,
-    /// Only messages that are meant for this destination.
+    /// Only messages that are routed to this destination.
     pub destination: String,
     /// Only messages with this key.
     pub key: Bytes,
     /// Only messages with this value of an indexed header.
     pub header: Option<Header>,
-    /// Only messages whose kept payload matches.
+    /// Only messages whose payload is retained and matches this filter.
     pub payload: Option<PayloadFilter>,
 }
 
 impl Filter {
-    /// Returns true if it selects by contents: it needs the role `reader`, and must not appear in a URL.
+    /// Returns true if the filter selects by key, header or payload. Such a filter requires the role `reader`, and must
+    /// not appear in a URL.
     pub fn has_contents(&self) -> bool {
         !self.key.is_empty() || self.header.is_some() || self.payload.is_some()
     }
@@ -70,7 +72,7 @@ impl Filter {
     }
 }
 
-/// Parses a name of [`OUTCOMES`].
+/// Parses an outcome name from [`OUTCOMES`].
 pub fn outcome(text: &str) -> Result<OutcomeFilter, String> {
     let found = OUTCOMES.iter().find(|(name, _)| *name == text);
     found.map(|(_, outcome)| *outcome).ok_or_else(|| {
@@ -79,7 +81,7 @@ pub fn outcome(text: &str) -> Result<OutcomeFilter, String> {
     })
 }
 
-/// Parses a text to look for anywhere in a payload. An error does not repeat the text.
+/// Builds a filter that searches for `text` anywhere in a payload. Errors do not quote the text.
 pub fn text_filter(text: &str) -> Result<PayloadFilter, String> {
     match text.len() {
         0 => Err("the text to look for is empty".to_owned()),
@@ -93,8 +95,8 @@ pub fn text_filter(text: &str) -> Result<PayloadFilter, String> {
     }
 }
 
-/// Parses a condition on an HL7 field: `PID-3.1=12345` for "equals", `OBR-4~CBC` for "contains". An error does not
-/// repeat the text.
+/// Parses a condition on an HL7 field: `PID-3.1=12345` for "equals", `OBR-4~CBC` for "contains". Errors do not quote
+/// the text.
 pub fn field_filter(text: &str) -> Result<PayloadFilter, String> {
     let (field, exact, value) = condition(text).ok_or(
         "expected an HL7 field with = (equals) or ~ (contains) and a value, such as PID-3.1=12345 or OBR-4~CBC",
@@ -114,8 +116,8 @@ pub fn payload_filter(text: &str) -> Result<PayloadFilter, String> {
     }
 }
 
-/// Splits a text that starts like `PID-3.1=`, or like `PID.3.1=` as in Mirth, into the field, whether it has to be
-/// equal, and the value. The node checks the field's numbers.
+/// Splits a condition such as `PID-3.1=12345`, or `PID.3.1=12345` in Mirth's notation, into
+/// `(field, is exact match, value)`. Returns `None` for any other text. The node validates the field's numbers.
 fn condition(text: &str) -> Option<(String, bool, &str)> {
     let (field, value) = text.split_once(['=', '~'])?;
     let exact = text[field.len()..].starts_with('=');

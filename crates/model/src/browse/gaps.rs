@@ -1,14 +1,14 @@
-//! What a search could not examine.
+//! Gaps in a search: messages that could not be examined, and why.
 
 use ordo_client::proto::{self, SearchGapKind};
 use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Names of interfaces that are kept as examples.
+/// Maximum number of interface names that a gap keeps as examples.
 const EXAMPLES_MAX: usize = 5;
 
-/// Applies to every search by a header. No node knows since when a header is indexed.
+/// A note for every search by header. It is unconditional because no node records when a header began to be indexed.
 pub const INDEX_BEGINS: &str = "A header is found only in messages that were accepted after the interface began to index it, and an \
      edit of the payload does not change it.";
 
@@ -50,7 +50,8 @@ pub enum GapKind {
 }
 
 impl Gap {
-    /// Adds the gaps of a further call. `combine` gives the number of interfaces from those of two calls.
+    /// Merges the gaps from another call into `gaps`, by kind. `combine` merges the two interface counts, for example
+    /// by sum or maximum.
     pub(crate) fn merge(
         gaps: &mut Vec<Self>,
         further: Vec<proto::SearchGap>,
@@ -87,7 +88,7 @@ impl Gap {
         }
     }
 
-    /// Says it for people, with the setting that avoids it.
+    /// Describes the gap in a human-readable sentence that names the setting, if any, which would avoid it.
     pub fn sentence(&self) -> String {
         let names = self.examples.join(", ");
         let place = match self.interfaces.saturating_sub(self.examples.len() as u64) {

@@ -1,4 +1,4 @@
-//! A message as a row of a list: its columns, and what has become of it.
+//! A message as a row of a list, with header columns and the message's outcome.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub struct Column {
 }
 
 impl Column {
-    /// The column of a header.
+    /// Creates the column for a message header, with a friendly title for well-known HL7 fields.
     pub fn new(header: String) -> Self {
         let title = match header.as_str() {
             "MSH-10" => "Control id",
@@ -88,12 +88,14 @@ pub struct ListedMessage {
 }
 
 impl ListedMessage {
-    /// Converts a message. With a `destination`, only that one's answers count.
+    /// Converts a message to a row. If `destination` is not empty, only the replies of that destination's receiver are
+    /// considered.
     pub fn new(wire: proto::Message, withheld: bool, destination: &str) -> Self {
         let outcome = Outcome::of(&wire);
         let status = word(wire.status().as_str_name(), "MESSAGE_STATUS_");
         let copy_of = wire.redrive_of.max(wire.resend_of);
-        // A resend has not arrived just because its original has.
+        // If the outcomes belong to an earlier version of the message, show this copy's own status: delivery of the
+        // earlier version does not mean that the resend has arrived.
         let is_earlier = |outcome: &proto::MessageOutcome| outcome.sequence < wire.sequence;
         let (word, text) = if outcome.continued_as == 0 && wire.outcomes.iter().any(is_earlier) {
             (status.as_str(), "")
@@ -156,7 +158,7 @@ impl ListedMessage {
         }
     }
 
-    /// The time under which it is listed: for a copy, when that was made.
+    /// Returns the time to show in the list: the creation time for a copy, and otherwise the acceptance time.
     pub const fn listed_at_ms(&self) -> u64 {
         match self.made_at_ms {
             0 => self.accepted_at_ms,
@@ -164,14 +166,14 @@ impl ListedMessage {
         }
     }
 
-    /// Its value in a column; empty if it has none.
+    /// Returns the message's value for a header column, or an empty string if it has none.
     pub fn value(&self, column: &Column) -> &str {
         self.headers.get(&column.header).map_or("", String::as_str)
     }
 }
 
-/// The outcome in the words of the filter, and what else there is to say. A node calls a finished message `skipped`
-/// whether it failed or was filtered.
+/// Returns `(state, detail)`: the message's outcome in the vocabulary of the outcome filter, and where or why that
+/// happened. A node reports both failed and filtered messages as `skipped`, so the events are used to tell them apart.
 fn state(message: &proto::Message, status: &str) -> (String, String) {
     use MessageEventKind::{
         Completed, DeliveryRejected, Expired, Filtered, Lost, Rejected, Retried, TimedOut,
@@ -213,7 +215,8 @@ fn state(message: &proto::Message, status: &str) -> (String, String) {
     (state.to_owned(), detail)
 }
 
-/// Says after a space whether it is a copy, whether it was edited, and what became of its resends.
+/// Returns parenthesized remarks, each preceded by a space, on whether the message is a copy, whether it was edited,
+/// and the results of any resends.
 fn remarks(message: &proto::Message, copy_of: u64, edited_for: &[String]) -> String {
     let mut text = match copy_of {
         0 => String::new(),
@@ -223,7 +226,7 @@ fn remarks(message: &proto::Message, copy_of: u64, edited_for: &[String]) -> Str
     for name in edited_for {
         text += &format!(" (edited for {name})");
     }
-    // An edit of the payload leaves the headers, and so the columns, as they were.
+    // Mark edited messages, because a payload edit leaves the headers unchanged and so does not show in the columns.
     let has_edit = (message.events.iter()).any(|event| event.kind() == MessageEventKind::Edited);
     if edited_for.is_empty() && (message.edits > 0 && !message.is_reprocessed || has_edit) {
         text += " (edited)";

@@ -1,4 +1,5 @@
-//! One call of a plan, which survives a change of the leader if it has only updates.
+//! Sends one batch of a change plan. A batch that contains only updates is retried, so that it survives a leader
+//! change.
 
 use futures_util::future::join_all;
 use ordo_client::proto::interface_change::Change;
@@ -7,10 +8,12 @@ use ordo_client::{Admin, CallError, Reason, Refusal};
 
 use crate::settings;
 
-/// Interfaces that are read at the same time.
+/// Maximum number of interfaces to read concurrently when checking whether updates took effect.
 const READ_AT_ONCE: usize = 50;
 
-/// Repeats updates once whose outcome is unknown. Each names its version, so none is made twice.
+/// Sends a batch of changes, and returns each one's new configuration version or refusal. If the batch contains only
+/// updates and the outcome is unknown, it is retried once. Each update carries the version that it is based on, so none
+/// is applied twice.
 pub(super) async fn change(
     admin: &Admin,
     changes: Vec<InterfaceChange>,
@@ -55,6 +58,8 @@ pub(super) async fn change(
     Ok(results)
 }
 
+/// Turns a version conflict on a retried update into a success if the interface already has the requested
+/// configuration, as happens when the first attempt took effect.
 async fn accept_if_made(
     admin: &Admin,
     update: &UpdateInterfaceRequest,

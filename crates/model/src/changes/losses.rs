@@ -1,22 +1,23 @@
-//! What an interface has stored, and would lose by a change of its settings.
+//! The stored data and features that an interface would lose through a change of settings.
 
 use ordo_client::proto::{Interface, InterfaceConfig};
 
 use super::{Options, messages, undelivered};
 use crate::settings::{hours_text, id_hours, kept_headers};
 
-/// Something that a changed setting takes away.
+/// Data or a feature that an interface loses when a setting changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The setting's field in the protocol.
+    /// The name of the setting's field in the protocol.
     pub(super) field: &'static str,
-    /// False if the stored data stays.
+    /// True if stored data is deleted; false if only a feature is lost.
     pub(super) deletes: bool,
-    /// The change and what goes, such as "keep_payload 7d → 0 deletes all kept payloads".
+    /// A description of the change and the loss, such as "keep_payload 7d → 0 deletes all kept payloads".
     pub text: String,
 }
 
-/// What an interface loses if it gets the settings `new`. One that has had no message loses nothing.
+/// Returns what the interface would lose with the settings `new`. An interface that has never had a message loses
+/// nothing.
 pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -> Vec<Loss> {
     let (Some(old), 1..) = (&interface.config, messages(interface)) else {
         return Vec::new();
@@ -109,7 +110,8 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
     all
 }
 
-/// What goes with the destinations that `new` lacks, if the change may discard.
+/// Returns the backlog and dead letters that would be lost with the destinations that `new` omits, assuming that the
+/// change is allowed to discard them.
 pub(super) fn of_destinations(interface: &Interface, new: &InterfaceConfig) -> Option<Loss> {
     let old = interface.config.as_ref()?.destinations.iter();
     let removed: Vec<&str> = old
@@ -131,7 +133,7 @@ pub(super) fn of_destinations(interface: &Interface, new: &InterfaceConfig) -> O
     })
 }
 
-/// What goes with an interface that is deleted, even if it is drained.
+/// Returns a warning about the records and payloads that are lost when an interface is deleted, even after draining.
 pub(super) fn of_deletion(interface: &Interface) -> Option<String> {
     let config = interface.config.as_ref()?;
     let payloads = match config.keep_payload_hours {

@@ -1,7 +1,7 @@
-//! Extends an edit to the interfaces that were created while it was made.
+//! Extends a bulk edit to the interfaces that were created while the edit was in progress.
 //!
-//! A gateway's new interface copies its template. One that is created after the plan and before the template's change would
-//! keep the old settings, and might never deliver to a new destination.
+//! A gateway creates an interface by copying a template interface. A copy made after the edit was planned, but before
+//! the template was changed, would keep the old settings, and might never deliver to a new destination.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use ordo_client::{Admin, CallError, Reason};
 use super::{Action, ChangePlan, Options, Report};
 
 impl ChangePlan {
-    /// Edits what has appeared under `options.prefix` since this plan was made, and adds that to its report.
+    /// Applies the edit to the interfaces that were created under `options.prefix` since this plan was made, and adds
+    /// the results to `report`.
     pub async fn edit_newcomers(
         &self,
         admin: &Admin,
@@ -24,7 +25,8 @@ impl ChangePlan {
         }
         let mut edited = self.edited.clone();
         let mut rest = edit_others(admin, options, &edit, &mut edited, report).await;
-        // The gateway passes the template's change on too, once, and may have come first.
+        // Retry after a version conflict: the gateway also propagates the template's change, once, and may have won the
+        // race.
         if rest
             .as_ref()
             .is_ok_and(|rest| rest.has_failure(Reason::ConfigVersion))
@@ -51,8 +53,8 @@ impl ChangePlan {
     }
 }
 
-/// Edits the interfaces that are not in `edited`. Those that it changes are added to that and to `report`, and the result has the
-/// failures.
+/// Edits the interfaces under the prefix that are not in `edited`, and adds the changed ones to `edited` and `report`.
+/// Returns a separate report with the failures.
 async fn edit_others(
     admin: &Admin,
     options: &Options,
@@ -63,7 +65,7 @@ async fn edit_others(
     let mut newcomers = admin.all_interfaces(&options.prefix).await?;
     newcomers.retain(|interface| !edited.contains(&interface.name));
     let mut plan = ChangePlan::edited(newcomers, options, edit);
-    // An edit does not apply to a copy of the changed template, which is no failure.
+    // Discard planning failures: the edit may be invalid for a copy of the already changed template, which is harmless.
     plan.settled = Report::default();
     let mut rest = plan.run(admin, false, &|_| {}).await?;
     for group in rest.groups.drain(..) {

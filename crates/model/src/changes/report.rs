@@ -1,4 +1,4 @@
-//! What a plan has changed, or would change.
+//! The report of what a change plan did, or would do in a dry run.
 
 use ordo_client::Reason;
 use ordo_format::escape::one_line;
@@ -6,12 +6,13 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Most groups of one action, names of a group, and failures in the text for people.
+/// Limits for the human-readable report: groups per action, names per group, and failures.
 const GROUPS_SHOWN: usize = 20;
 const NAMES_SHOWN: usize = 5;
 const FAILURES_SHOWN: usize = 20;
 
-/// The reason of a failure that the plan finds itself: data would be deleted only because a file omits a setting.
+/// The failure reason for an update that would delete data only because the file omits a setting. The planner detects
+/// this, not the cluster.
 pub const OMITTED_SETTING: &str = "OMITTED_SETTING";
 
 /// The outcome of changes to many interfaces.
@@ -121,21 +122,22 @@ impl Report {
         });
     }
 
-    /// True if a change failed for this reason.
+    /// Returns true if any change failed for this reason.
     pub fn has_failure(&self, reason: Reason) -> bool {
         self.failures
             .iter()
             .any(|failure| failure.reason == reason.as_str_name())
     }
 
-    /// True if a change was refused because the file omits a setting.
+    /// Returns true if any change was refused because the file omits a setting.
     pub fn has_omitted_setting(&self) -> bool {
         self.failures
             .iter()
             .any(|failure| failure.reason == OMITTED_SETTING)
     }
 
-    /// The warnings, for people. Their number does not grow with that of the interfaces.
+    /// Formats the warnings as human-readable lines. The number of lines is bounded, however many interfaces are
+    /// affected.
     pub fn warning_lines(&self) -> Vec<String> {
         let line = |warning: &ChangeWarning| {
             format!(
@@ -152,12 +154,13 @@ impl Report {
         lines
     }
 
-    /// True if a change was made, or may have been.
+    /// Returns true if any change was made or has an unknown outcome.
     pub fn may_have_changed(&self) -> bool {
         !self.dry_run && (!self.groups.is_empty() || self.has_failure(Reason::OutcomeUnknown))
     }
 
-    /// The differences, the failures and a summary, for people. Its length does not grow with the number of interfaces.
+    /// Formats the differences, the failures and a summary as human-readable text. The length is bounded, however many
+    /// interfaces are affected.
     pub fn text(&self) -> String {
         let mut lines = Vec::new();
         for groups in self.groups.chunk_by(|a, b| a.action == b.action) {
@@ -195,7 +198,7 @@ impl Report {
             .join("\n")
     }
 
-    /// The numbers, in one line.
+    /// Formats the counts of created, updated, deleted, failed and unchanged interfaces in one line.
     pub fn summary(&self) -> String {
         let counts = [
             (self.created, "created", "to create"),
@@ -219,7 +222,7 @@ impl Report {
 }
 
 impl Action {
-    /// Its sign in a diff, and its verb.
+    /// Returns the action's diff marker and verb.
     const fn words(self) -> (char, &'static str) {
         match self {
             Self::Delete => ('-', "delete"),

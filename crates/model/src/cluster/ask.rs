@@ -1,4 +1,4 @@
-//! Asking all nodes for their status.
+//! Queries all nodes for their status.
 
 use futures_util::future::join_all;
 use ordo_client::{Admin, CallError};
@@ -10,18 +10,20 @@ use super::voters::{HEARD_MS_MAX, silent_ms};
 use super::{Answers, Status};
 
 pub(super) const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// Most nodes asked for their status.
+/// Maximum number of nodes to query for their status.
 pub(super) const NODES_MAX: usize = 64;
 
-/// Asks every known node: the given ones, and those that their answers name.
+/// Queries the nodes in `named`, and every node that their responses mention, and combines the responses. With `hash`,
+/// each node also reports the hash of its state.
 pub async fn status(admin: &Admin, named: &[String], hash: bool) -> Result<Status, CallError> {
     let mut answers = answers(admin, named, hash).await?;
     await_news_of_absent(admin, &mut answers, hash).await;
     Ok(Status::new(named, answers))
 }
 
-/// For each member that has not answered, waits until another node has had a response from it since, or has had none
-/// for some time. It may have stopped a moment ago, or only this machine may be unable to reach it.
+/// Polls the responding nodes until it is clear, for each member that did not respond, whether the member is down or
+/// only unreachable from this machine. That is clear once a peer has heard from the member since the polling began, or
+/// no peer has for `HEARD_MS_MAX`.
 pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, hash: bool) {
     let began = Instant::now();
     let mut waited_ms = 0;
@@ -38,7 +40,8 @@ pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, h
         refresh(admin, &mut newer).await;
         for (answer, newer) in answers.values_mut().zip(newer.into_values()) {
             match (answer, newer) {
-                // A hash belongs to the indexes that came with it.
+                // Update only the member list, because a state hash must stay with the log indexes from the same
+                // response.
                 (Ok(answer), Ok(newer)) if hash => answer.nodes = newer.nodes,
                 (answer, newer) => *answer = newer,
             }
@@ -46,7 +49,7 @@ pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, h
     }
 }
 
-/// Asks the nodes that have answered again.
+/// Queries again every node that responded before, and replaces its entry in `answers`.
 pub(super) async fn refresh(admin: &Admin, answers: &mut Answers) {
     let answering = answers.iter_mut().filter(|(_, answer)| answer.is_ok());
     join_all(answering.map(|(address, answer)| async move {
@@ -56,7 +59,7 @@ pub(super) async fn refresh(admin: &Admin, answers: &mut Answers) {
     .await;
 }
 
-/// The answers behind [`status`].
+/// Collects the nodes' responses for [`status`]. Fails if no node responds.
 pub(super) async fn answers(
     admin: &Admin,
     named: &[String],
@@ -64,7 +67,7 @@ pub(super) async fn answers(
 ) -> Result<Answers, CallError> {
     let mut answers = ask(admin, named, hash).await;
     if answers.values().all(Result::is_err) {
-        // Waits for a node as long as other calls do, and fails like them.
+        // No node responded. Make an ordinary call, to get the client's usual retries, timeout and error.
         admin.cluster_status().await?;
         answers = ask(admin, named, hash).await;
     }
@@ -89,7 +92,7 @@ async fn ask(admin: &Admin, named: &[String], hash: bool) -> Answers {
     answers
 }
 
-/// The addresses that the answers name, and that have not answered.
+/// Returns the addresses that the responses mention but that have no entry in `answers` yet.
 pub(super) fn unanswered(answers: &Answers) -> Vec<String> {
     let named = answers.values().flatten().flat_map(|answer| {
         let members = answer.nodes.iter().map(|node| &node.public_address);

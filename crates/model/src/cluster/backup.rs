@@ -1,4 +1,4 @@
-//! Scheduled backups and the log archive, in the cluster's status.
+//! The status of scheduled backups and of the log archive, as part of the cluster's status.
 
 use ordo_client::proto;
 use ordo_format::escape::one_line;
@@ -101,7 +101,7 @@ impl From<proto::BackupStatus> for Backups {
 }
 
 impl Backups {
-    /// Names and values for people.
+    /// Returns human-readable `(label, value)` pairs that describe the backups.
     pub fn properties(&self) -> [(&'static str, String); 7] {
         let history = (self.history > 1)
             .then(|| format!("{} (the nodes were reverted or cloned)", self.history));
@@ -119,7 +119,7 @@ impl Backups {
         ]
     }
 
-    /// The last point that can be restored, such as "through index 40"; `None` unless one is confirmed.
+    /// Formats the latest restorable point, such as "through index 40". Returns `None` if no point is confirmed.
     pub fn restorable_through(&self) -> Option<String> {
         let index = self.restorable_through_index?;
         Some(match self.restorable_through_ms {

@@ -15,48 +15,50 @@ use tokio::time::{Instant, sleep};
 
 use super::{Answers, Status, ask, reported, voters};
 
-/// Time that the other voters have to store and apply what the leader had when the check began, and to respond to each other.
+/// Time allowed for the other voters to store and apply the log that the leader had when the check began, and to
+/// respond to each other.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// The answer to whether a node may stop.
+/// Whether a node can be stopped safely, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopVerdict {
-    /// The other voters are a healthy quorum.
+    /// The other voters form a healthy quorum.
     Safe,
-    /// They are not, or that could not be confirmed.
+    /// The other voters do not form a healthy quorum at the moment, or this could not be confirmed.
     NotNow,
     /// The cluster has no quorum without this node, however healthy the others are.
     TooFewVoters,
     /// The cluster has no such node, or is not initialized.
     NotMember,
-    /// The caller may not see the nodes' problems.
+    /// The check is impossible because the caller is not allowed to see the nodes' problems.
     Hidden,
 }
 
 /// The result of `ordo cluster can-stop`.
 #[derive(Debug, Serialize)]
 pub struct CanStop {
-    /// The node in question.
+    /// The id of the node to be stopped.
     pub node_id: u64,
-    /// True if it is safe to stop it now.
+    /// True if the node can be stopped safely now.
     pub can_stop: bool,
-    /// The same in more detail.
+    /// A more detailed form of `can_stop`.
     #[serde(skip)]
     pub verdict: StopVerdict,
-    /// What was found, for people.
+    /// A human-readable explanation of the verdict.
     pub sentence: String,
     /// The number of voters in a quorum; 0 if the voters were not examined.
     pub quorum: usize,
     /// The other voters that are healthy, have caught up and reach each other.
     pub healthy_voters: Vec<u64>,
-    /// Why each of the remaining other voters does not count.
+    /// For each other voter that is not in `healthy_voters`, the reason why.
     pub problems: Vec<String>,
-    /// What the node itself reports that may keep it from coming back.
+    /// Problems reported by the node to be stopped that may prevent it from restarting.
     pub warnings: Vec<String>,
 }
 
-/// Asks all nodes whether the cluster keeps working without this one. Only what they show after the call began counts.
+/// Checks whether the cluster would keep working without node `node_id`, by polling all nodes. Only evidence of health
+/// from after the start of the call counts.
 pub async fn can_stop(admin: &Admin, named: &[String], node_id: u64) -> Result<CanStop, CallError> {
     let began = Instant::now();
     let mut answers = ask::answers(admin, named, false).await?;
@@ -72,7 +74,7 @@ pub async fn can_stop(admin: &Admin, named: &[String], node_id: u64) -> Result<C
         };
         let result = judge(&status, &answers, node_id, proof);
         let may_improve = result.verdict == StopVerdict::NotNow || !result.problems.is_empty();
-        // The first answers are as old as the wait for the slowest node.
+        // Always poll a second time: the first responses may have become stale while waiting for the slowest node.
         if asked > began && (!may_improve || Instant::now() >= until) {
             return Ok(result);
         }
@@ -127,7 +129,8 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
         );
         return refuse(StopVerdict::NotMember, &why);
     }
-    // Nodes of version 0.1 report no level, and have no roles.
+    // Detect a node that hides its details from the caller. Nodes of version 0.1 report no feature level, and hide
+    // nothing because they have no access control.
     let hides = |answer: &&GetClusterStatusResponse| {
         answer.feature_level_max > 0 && answer.security.is_none()
     };
@@ -144,7 +147,7 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
     let problems = flaws
         .map(|flaw| one_line(&flaw.text).into_owned())
         .collect();
-    // A leader of an older version does not say so, but its followers may.
+    // A leader of an older version does not report a membership change in progress, but its followers may.
     let mut answers_of_healthy = healthy.iter().filter_map(|id| answered.get(id));
     let is_changing =
         leader.membership_changing || answers_of_healthy.any(|answer| answer.membership_changing);
@@ -194,7 +197,7 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
     }
 }
 
-/// Formats as `node 1` or `nodes 1, 2`.
+/// Formats node ids as `node 1` or `nodes 1, 2`.
 fn nodes(ids: impl Iterator<Item = u64>) -> String {
     let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
     let noun = if ids.len() == 1 { "node" } else { "nodes" };

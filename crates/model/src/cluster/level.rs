@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 
 use super::{Member, Status};
 
-/// The highest level that a node of version 0.1 can support; it does not report one.
+/// The highest feature level that a node of version 0.1 can support. Such nodes do not report a level.
 pub(super) const LEVEL_OF_0_1: u32 = 2;
 
 /// The cluster's feature level.
@@ -22,7 +22,8 @@ pub struct Level {
 }
 
 impl Level {
-    /// `level` is the highest that a member has applied; 0 if none reports one.
+    /// Determines whether the feature level can be raised. `level` is the highest level that any member has applied, or
+    /// 0 if no member reports one.
     pub(super) fn new(level: u32, nodes: &[Member]) -> Self {
         let supported = || nodes.iter().filter_map(|node| node.feature_level_max);
         let highest = supported().max().unwrap_or(0);
@@ -52,7 +53,7 @@ impl Level {
         }
     }
 
-    /// Describes it for people, with what to do.
+    /// Formats the feature level, with advice on raising it if a higher level is available.
     pub fn sentence(&self) -> String {
         match self.feature_level {
             Some(level) => format!("{level}{}", self.advice),
@@ -83,7 +84,7 @@ pub struct Support {
 }
 
 impl Status {
-    /// The part about feature levels.
+    /// Extracts the cluster's feature level and the highest level that each member supports.
     pub fn levels(self) -> Levels {
         let nodes = self.nodes.into_iter().map(|node| Support {
             node_id: node.node_id,

@@ -1,4 +1,5 @@
-//! The cluster's status for pages and checks that are repeated often: it does not wait for nodes that are down.
+//! A fast query of the cluster's status, for frequently repeated pages and checks. It does not wait for nodes that are
+//! down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,13 +14,13 @@ use super::ask::{ASK_AGAIN, NODES_MAX, await_news_of_absent, unanswered};
 use super::voters::HEARD_MS_MAX;
 use super::{Answers, Member, Status};
 
-/// Time for a node from which the leader has received no report for some seconds.
+/// How long to wait for a node that the leader has not heard from recently.
 const GRACE: Duration = Duration::from_millis(50);
-/// Time for which a majority without a leader counts as holding an election.
+/// How long to wait for an election when a majority of the voters is up but has no leader.
 const ELECTION: Duration = Duration::from_secs(2);
 
-/// Asks all nodes that `admin` knows or discovers, and points its next call at the leader. It waits for an election,
-/// and hardly at all for a node that the leader does not reach either.
+/// Queries all nodes that `admin` knows or discovers, and directs the next call of `admin` to the leader. Waits for an
+/// election in progress, but only briefly for a node that the leader cannot reach either.
 pub async fn overview(admin: &Admin) -> Result<Status, CallError> {
     let until = Instant::now() + ELECTION;
     let mut has_waited = false;
@@ -27,7 +28,7 @@ pub async fn overview(admin: &Admin) -> Result<Status, CallError> {
         let named = admin.addresses();
         let mut answers = ask(&named, |address| ask_one(admin, address)).await;
         if !has_waited && answers.values().all(Result::is_err) {
-            // Waits for a node as long as other calls do, and fails like them.
+            // No node responded. Make an ordinary call, to get the client's usual retries, timeout and error.
             admin.cluster_status().await?;
             has_waited = true;
             continue;
@@ -95,7 +96,7 @@ fn leader(answers: &Answers) -> Option<(&str, &GetClusterStatusResponse)> {
         .max_by_key(|(_, answer)| (super::precedence(answer), answer.term))
 }
 
-/// Returns true if a confirmed leader has no recent report from any of these addresses.
+/// Returns true if there is a confirmed leader and it has not heard recently from any node at these addresses.
 fn are_down(addresses: &BTreeSet<String>, answers: &Answers) -> bool {
     leader(answers).is_some_and(|(_, leader)| {
         let mut reporting = leader.nodes.iter().filter(|node| {
@@ -112,22 +113,22 @@ impl Status {
         kinds.any(|kind| matches!(kind, Kind::StorageStalled | Kind::CommitsStalled))
     }
 
-    /// Returns true if a member knows that another cluster has superseded this one.
+    /// Returns true if some member knows that another cluster has superseded this one.
     pub fn is_superseded(&self) -> bool {
         self.typed_problems
             .iter()
             .any(|problem| problem.kind() == Kind::Superseded)
     }
 
-    /// Returns true if a member has answered: at its address, to another node or, as the confirmed leader, at another
-    /// address.
+    /// Returns true if a member is running: it responded at its public address, responds to another node, or is the
+    /// confirmed leader (which may have responded at another address).
     pub fn is_up(&self, node: &Member) -> bool {
         node.own.is_some() || node.reached_by_other_nodes || node.node_id == self.leader_id
     }
 }
 
 impl Member {
-    /// Returns true unless it is a learner.
+    /// Returns true if the member is not a learner.
     pub fn is_voter(&self) -> bool {
         self.role != "learner"
     }

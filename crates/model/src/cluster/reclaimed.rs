@@ -19,7 +19,7 @@ pub struct Reclaimed {
 }
 
 impl Reclaimed {
-    /// Converts a node's answer.
+    /// Converts a node's response to a request to reclaim disk space.
     pub const fn new(node_id: u64, wire: &ReclaimDiskResponse) -> Self {
         Self {
             node_id,

@@ -1,9 +1,11 @@
-//! The problems that a node reports. Nodes up to version 0.2 send only sentences, whose kinds are recognized here.
+//! Classifies the problems that a node reports. Nodes up to version 0.2 send only text, from which this module infers
+//! the kind.
 
 use super::Answers;
 use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
 
-/// Parts of the sentences of released nodes. The first match counts, so those that quote other errors come first.
+/// For each kind of problem, substrings that identify it in the text from nodes up to version 0.2. The first match
+/// wins, so the kinds whose texts quote other errors come first.
 const MARKS: [(Kind, &[&str]); 10] = [
     (
         Kind::Backup,
@@ -45,7 +47,7 @@ pub(super) fn problems(answer: &GetClusterStatusResponse) -> Vec<ClusterProblem>
     }
 }
 
-/// The answers, all with `typed_problems`.
+/// Returns a copy of the responses with `typed_problems` filled in for old nodes that send only text.
 pub(super) fn typed(answers: &Answers) -> Answers {
     let mut answers = answers.clone();
     for answer in answers.values_mut().flatten() {

@@ -1,11 +1,13 @@
-//! Finds a second leader of the same cluster. Nodes that were reverted to an old membership can form a quorum of their
-//! own, with which the members never talk. Only a client that has the addresses of both sees that.
+//! Detects split brain: a second leader of the same cluster. Nodes that were reverted to an old membership can form a
+//! separate quorum, which the current members never contact. Only a client that has the addresses of both groups can
+//! detect this.
 
 use super::Answers;
 use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
 use ordo_wire::tolerance::entry;
 
-/// A problem for each other confirmed leader, unless the two know each other, as around an election.
+/// Returns a problem for each confirmed leader other than `leader`. Two leaders that list each other as members are
+/// ignored, because that happens briefly around an election.
 pub(super) fn problems(
     answers: &Answers,
     leader: &GetClusterStatusResponse,
@@ -27,7 +29,8 @@ pub(super) fn problems(
     rivals.collect()
 }
 
-/// A version that does not report its storage id is taken at its word.
+/// Returns true if the membership of `node` includes `other` with the same data directory. Older versions report no
+/// storage id, and are assumed to match.
 fn knows(node: &GetClusterStatusResponse, other: &GetClusterStatusResponse) -> bool {
     entry(node, other.node_id)
         .is_some_and(|member| other.storage_id.is_empty() || member.storage_id == other.storage_id)

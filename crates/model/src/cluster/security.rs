@@ -1,4 +1,4 @@
-//! TLS and access control on the nodes, and the clients that do not use them yet.
+//! The nodes' TLS and access control settings, and the clients that connect without TLS or an identity.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ impl NodeSecurity {
         listener.map_or("off", |listener| &listener.tls_mode)
     }
 
-    /// The earliest expiry among its ports.
+    /// Formats the earliest certificate expiry among the node's ports. `days` selects which certificate.
     fn expiry(&self, days: fn(&ListenerSecurity) -> Option<i64>) -> String {
         match self.listeners.iter().filter_map(days).min() {
             None => "–".to_owned(),
@@ -169,7 +169,7 @@ impl ClusterSecurity {
         }
     }
 
-    /// The paragraphs below the table of nodes.
+    /// Formats the security paragraphs of the cluster status: each node's settings, insecure clients, and warnings.
     pub fn paragraphs(&self, members: &[Member]) -> Vec<String> {
         let nodes = reports(members);
         let mut paragraphs = Vec::new();
@@ -226,7 +226,7 @@ fn reports(members: &[Member]) -> Vec<&NodeSecurity> {
         .collect()
 }
 
-/// Describes a setting that is not the same on all nodes.
+/// Describes a setting whose value differs between nodes. Returns `None` if all nodes agree.
 fn difference(
     setting: &str,
     nodes: &[&NodeSecurity],

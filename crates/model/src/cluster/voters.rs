@@ -1,4 +1,5 @@
-//! Applies [`assess`] to the nodes' answers, and tells a node that is down from one that only this machine cannot reach.
+//! Computes the cluster's fault tolerance with [`assess`], and distinguishes a node that is down from a node that only
+//! this machine cannot reach.
 
 use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
 use ordo_wire::tolerance::{self, Cause, assess, entry};
@@ -8,7 +9,8 @@ use utoipa::ToSchema;
 
 use super::{Answers, Member};
 
-/// Milliseconds since a node's last response to another node up to which it counts as running. They ask each second.
+/// A node counts as running if it responded to a peer at most this many milliseconds ago. Peers poll each other once a
+/// second.
 pub(super) const HEARD_MS_MAX: u64 = 1_500;
 
 /// How many failures the cluster tolerates.
@@ -25,13 +27,13 @@ pub struct Tolerance {
 }
 
 impl Tolerance {
-    /// Formats as `tolerates 1 failure`.
+    /// Formats the fault tolerance as `tolerates 1 failure`.
     pub fn sentence(&self) -> String {
         format!("tolerates {}", counted(self.failures as u64, "failure"))
     }
 }
 
-/// The least time since another node has had a response from this one.
+/// Returns the milliseconds since any peer last had a response from node `node_id`, or `None` if no peer reports that.
 pub(super) fn silent_ms(answers: &Answers, node_id: u64) -> Option<u64> {
     let entries = answers
         .values()
@@ -40,7 +42,8 @@ pub(super) fn silent_ms(answers: &Answers, node_id: u64) -> Option<u64> {
     entries.filter_map(|node| node.silent_ms).min()
 }
 
-/// The members' own answers. Unless all are `needed`, there is no entry for a node that only this machine cannot reach.
+/// Returns each member's own response, or the reason why there is none, by node id. Unless `are_needed` is set, a
+/// member that is unreachable only from this machine is omitted, so that it does not count as down.
 pub(super) fn own_answers<'a>(
     members: &[Member],
     answers: &'a Answers,
@@ -63,7 +66,8 @@ pub(super) fn own_answers<'a>(
     own.collect()
 }
 
-/// Notes on each member why it does not count, and adds the causes that no node has reported to `problems`.
+/// Computes the cluster's fault tolerance. Records on each unhealthy member why it does not count, and adds to
+/// `problems` the causes that no node has reported.
 pub(super) fn examine(
     leader: &GetClusterStatusResponse,
     answers: &Answers,
@@ -71,7 +75,7 @@ pub(super) fn examine(
     problems: &mut Vec<ClusterProblem>,
 ) -> Tolerance {
     let mut own = own_answers(members, answers, false);
-    // It may have answered at another address than that of the membership.
+    // The leader may have responded at an address other than the one in the membership.
     own.insert(leader.node_id, Ok(leader));
     let assessed = assess(leader, &own, None, None);
     for flaw in &assessed.flaws {
@@ -99,7 +103,7 @@ pub(super) fn examine(
     }
 }
 
-/// A leader that has not answered, although other nodes follow it.
+/// Returns the id of a leader that other nodes follow and reach, but that this machine cannot reach.
 pub(super) fn unreachable_leader(answers: &Answers, members: &[Member]) -> Option<u64> {
     let leader_id = answers
         .values()

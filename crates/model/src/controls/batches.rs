@@ -1,4 +1,4 @@
-//! Begins and ends the operator holds of many interfaces in each call.
+//! Places and ends operator holds in batches, with many interfaces per call.
 
 use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{EndDeliveryHoldRequest, HoldDeliveryRequest, InterfaceChange};
@@ -12,7 +12,8 @@ use crate::resume::CALLS_MAX;
 const BATCHES_AT_ONCE: usize = 2;
 
 impl ControlPlan {
-    /// Returns true if the plan is about holds, and the cluster is known to take them in batches.
+    /// Returns true if the plan places or ends holds on several interfaces, and the cluster is known to support
+    /// batches.
     pub(super) async fn goes_in_batches(&self, admin: &Admin) -> bool {
         matches!(self.control, Control::Hold { .. } | Control::EndHold { .. })
             && calls::go_in_batches(admin, self.interfaces.len()).await
@@ -43,14 +44,15 @@ impl ControlPlan {
         calls::run(batches.len(), BATCHES_AT_ONCE, call, record).await;
     }
 
-    /// Returns one result for each interface.
+    /// Applies the control to one batch, and returns one result per interface.
     async fn run_batch(
         &self,
         admin: &Admin,
         batch: &[&PlannedControl],
     ) -> Vec<Result<(), CallError>> {
         let mut changes = Vec::new();
-        // The place of each change's interface in the batch, and of its destination in that interface's plan.
+        // For each change: the index of the interface in `batch`, and the index of the destination in that interface's
+        // plan.
         let mut places = Vec::new();
         for (place, planned) in batch.iter().enumerate() {
             for (at, change) in self.changes_of(planned).into_iter().enumerate() {
@@ -69,11 +71,11 @@ impl ControlPlan {
                 .into_iter()
                 .map(|result| result.err().map(Box::new))
                 .collect(),
-            // A missing role on one interface refuses the whole batch.
+            // The whole batch is refused if the caller lacks a role on just one interface.
             Err(CallError::Refused(refusal)) => vec![Some(refusal); places.len()],
             Err(error) => return vec![Err(error); batch.len()],
         };
-        // Each refused change is repeated as a single call, which has its own error and outlasts an election.
+        // Retry each refused change as an individual call, which returns a specific error and waits out an election.
         let (places, mut repeated): (Vec<_>, Vec<_>) = places
             .into_iter()
             .zip(refusals)

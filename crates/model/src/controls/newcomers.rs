@@ -1,7 +1,8 @@
-//! Extends a hold or its end to the interfaces that were created while it was made.
+//! Extends the placing or ending of holds to interfaces that were created while that was in progress.
 //!
-//! A gateway's new interface copies the holds of its template. One that is created after the plan and before the template's
-//! change would keep the old state. Later ones get the new state, so one more round is enough.
+//! A gateway creates an interface by copying a template interface, including the holds. A copy made after planning, but
+//! before the template was changed, would keep the old state. Later copies get the new state, so one extra round is
+//! enough.
 
 use ordo_client::Admin;
 
@@ -10,8 +11,8 @@ use crate::names::Names;
 use crate::resume::PlanError;
 
 impl ControlPlan {
-    /// Like [`Self::run`], and then also changes what has joined the selection, if one is given. Returns the outcome, and the
-    /// interfaces that may have a message under way.
+    /// Runs the plan like [`Self::run`], then also changes the interfaces that have since come to match `selection`, if
+    /// given. Returns the outcome, and the names of the interfaces that may have a message in flight.
     ///
     /// # Errors
     /// If the selection cannot be read again.
@@ -36,7 +37,8 @@ impl ControlPlan {
         rest.interfaces
             .retain(|planned| !self.selected.0.contains(&planned.interface));
         rest.run_into(admin, &mut outcome).await;
-        // A hold takes its interfaces out of the problem that selected them.
+        // Placing a hold removes an interface from the problem that selected it, so the second read would miss it. Use
+        // the original selection in that case.
         let mut busy = if selection.problem_id.is_empty() {
             rest.busy
         } else {

@@ -1,4 +1,5 @@
-//! Redrives or discards dead letters across interfaces: first a plan that can be shown and kept, then its execution.
+//! Redrives or discards dead letters across interfaces. A plan is made first, which can be previewed and stored, and is
+//! then executed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,9 +14,9 @@ use super::{InterfaceDeadLetters, Selection, Summary};
 use crate::query::require_interfaces;
 use crate::{instance, stages};
 
-/// Interfaces that are changed at the same time.
+/// Maximum number of interfaces that are processed concurrently.
 const INTERFACES_AT_ONCE: usize = 16;
-/// Most dead letters that a node changes in one call.
+/// Maximum number of dead letters that a node redrives or discards in one call.
 const CHANGED_AT_ONCE: u64 = 10_000;
 
 /// What is done to dead letters.
@@ -105,7 +106,7 @@ pub struct InterfaceOutcome {
 }
 
 impl DeadLetterPlan {
-    /// Counts all dead letters of a selection. Fails if no interface has its prefix.
+    /// Plans the action by counting all selected dead letters. Fails if no interface matches the selection's prefix.
     pub async fn new(
         admin: &Admin,
         action: Action,
@@ -127,7 +128,8 @@ impl DeadLetterPlan {
         })
     }
 
-    /// The same, but with the id of a dry run it takes only what that has counted, and fails unless all of it is left.
+    /// Plans the action like `new`. Given the `plan_id` of a dry run, it selects only the dead letters that the dry run
+    /// counted, and fails unless all of them still exist.
     pub async fn confirmed(
         admin: &Admin,
         action: Action,
@@ -136,7 +138,8 @@ impl DeadLetterPlan {
     ) -> Result<Self, CallError> {
         let mut plan = Self::new(admin, action, selection.until_preview(plan_id)).await?;
         if let Some((_, before)) = plan_id.and_then(instance::time_range_of) {
-            // A node gives only a bound for each interface, which may be that of a later failure.
+            // A node returns only an upper bound on each interface's last failure time, which may come from a later
+            // failure. Clamp the bound to the dry run's cutoff.
             for target in &mut plan.summary.interfaces {
                 target.last_failed_at_ms = target.last_failed_at_ms.min(before.saturating_sub(1));
             }
@@ -147,7 +150,8 @@ impl DeadLetterPlan {
         Ok(plan)
     }
 
-    /// Identifies the action, the instances, and the dead letters by their counts and the time before which they failed.
+    /// Returns the plan's id: a fingerprint of the action, the instances and the dead letter counts, plus the cutoff
+    /// time before which all of the dead letters failed.
     pub fn id(&self) -> String {
         let times = self
             .summary
@@ -169,21 +173,21 @@ impl DeadLetterPlan {
         instance::with_time_range(&id, (0, before_ms))
     }
 
-    /// Counts the exact reasons within the groups, for a preview.
+    /// Counts the exact reasons within each group, for display in a preview.
     pub async fn count_reasons(&mut self, admin: &Admin) -> Result<(), CallError> {
         self.selection
             .count_reasons(admin, &mut self.summary, 1)
             .await
     }
 
-    /// Finds out what the action would do to the first `interfaces_max` interfaces, and to at most 10,000 dead letters of
-    /// each. It changes nothing, but needs the role `operator`.
+    /// Performs a dry run on the first `interfaces_max` interfaces, and on at most 10,000 dead letters of each. Changes
+    /// nothing, but requires the role `operator`.
     pub async fn preview(&self, admin: &Admin, interfaces_max: usize) -> Outcome {
         self.run(admin, true, interfaces_max, &mut |_| {}).await
     }
 
-    /// Executes the plan. An error on one interface does not stop the others, unless no leader can be reached. `progress`
-    /// gets the number of planned dead letters of each interface that is finished.
+    /// Executes the plan. An error on one interface does not stop the others, unless no leader is reachable. As each
+    /// interface finishes, `progress` receives the number of dead letters that were planned for it.
     pub async fn execute(&self, admin: &Admin, mut progress: impl FnMut(u64) + Send) -> Outcome {
         self.run(admin, false, usize::MAX, &mut progress).await
     }
@@ -195,7 +199,7 @@ impl DeadLetterPlan {
         interfaces_max: usize,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Outcome {
-        // The keys are not needed, and each list of them would leave an audit row.
+        // Do not request message keys: they are not needed, and each response with keys would write an audit row.
         let admin = &admin.clone().without_contents();
         let targets = &self.summary.interfaces;
         let is_unreachable = &AtomicBool::new(false);
@@ -266,7 +270,7 @@ impl DeadLetterPlan {
                     break;
                 }
             };
-            // Each call counts the held ones from the beginning.
+            // Each call recounts all dead letters with held keys, so replace the count instead of adding to it.
             effect.key_held = 0;
             effect.add(step);
             if !more || step.changed == 0 || effect.changed >= target.dead_letters {
@@ -289,7 +293,8 @@ impl DeadLetterPlan {
         }
     }
 
-    /// Makes one call. Also returns true if more dead letters match.
+    /// Redrives or discards up to `limit` dead letters of one interface, in one call. Returns the effect, and whether
+    /// more dead letters match.
     async fn step(
         &self,
         admin: &Admin,
@@ -336,7 +341,8 @@ impl DeadLetterPlan {
     }
 }
 
-/// Narrows a filter to the dead letters that were counted. The time excludes those that fail again under their sequence.
+/// Narrows a filter to the dead letters that the plan counted. The time bound excludes a message that is redriven in
+/// place and fails again under the same sequence.
 fn bounded(filter: &DeadLetterFilter, target: &InterfaceDeadLetters) -> DeadLetterFilter {
     DeadLetterFilter {
         through_sequence: target.through_sequence,
@@ -346,7 +352,8 @@ fn bounded(filter: &DeadLetterFilter, target: &InterfaceDeadLetters) -> DeadLett
 }
 
 impl Effect {
-    /// Counts one redrive, which `overtaken_by_key` later messages of its key are delivered before.
+    /// Counts one redrive. `overtaken_by_key` is the number of later messages with the same key that are delivered
+    /// before the redriven message.
     pub fn count_redrive(&mut self, in_place: bool, overtaken_by_key: u64) {
         self.changed += 1;
         if in_place {
@@ -360,7 +367,8 @@ impl Effect {
         }
     }
 
-    /// Counts the discard of a dead letter at `turn`, which is 0 once its message is released.
+    /// Counts one discard. `turn` is the dead letter's turn, which is nonzero only while the message is unreleased and
+    /// may be blocking the interface.
     pub fn count_discard(&mut self, turn: u32) {
         self.changed += 1;
         if turn != 0 {
@@ -368,8 +376,8 @@ impl Effect {
         }
     }
 
-    /// A sentence for each effect on order, and for each reason why dead letters are left out. `messages` formats a
-    /// number of messages.
+    /// Returns one sentence for each effect on message order, and for each reason why dead letters were skipped.
+    /// `messages` formats a count of messages.
     pub fn lines(&self, messages: fn(u64) -> String) -> Vec<String> {
         let parts = [
             (self.in_place, "In place, keeping the order"),

@@ -1,5 +1,6 @@
-//! Reads CSV as spreadsheets save it: with any usual separator, with a title above the header, and with several sheets
-//! pasted together. A row with text is an interface, an error, or named in a note.
+//! Reads interface declarations from CSV as spreadsheets save it: with any common separator, with a title above the
+//! header, or with several sheets pasted together. Every nonempty row becomes an interface, causes an error, or is
+//! mentioned in a note.
 
 use csv::{ReaderBuilder, StringRecord};
 use ordo_wire::units::counted;
@@ -9,15 +10,16 @@ use super::{Entry, Lines, Reader, extend};
 use crate::settings::{self, Key, identifier};
 
 pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
-/// Rows among which the header is looked for.
+/// Number of leading rows that are searched for the header.
 const HEAD_ROWS: usize = 20;
-/// Most columns of a header.
+/// Maximum number of columns in a header.
 const COLUMNS_MAX: usize = 16_384;
-/// A column with one of these words in its heading, or its plural, is for people and is not read.
+/// A column whose heading contains one of these words, or its plural, holds comments and is ignored.
 const COMMENTS: [&str; 4] = ["comment", "description", "note", "remark"];
-/// Valid names that more likely mean "no value" or a row of sums. They are names only after an apostrophe.
+/// Valid interface names that more likely mean "no value" or a totals row. They count as names only with a leading
+/// apostrophe.
 const PLACEHOLDERS: [&str; 6] = ["-", "n/a", "none", "sum", "total", "totals"];
-/// Most lines that a note names.
+/// Maximum number of line numbers that a note lists.
 const LINES_SHOWN: usize = 10;
 const DOUBTED: &str = "with a name like a title or a sum; each declares an interface";
 const IF_NOTE: &str = "if the row is a title, a sum or a note, remove it";
@@ -25,39 +27,40 @@ const IF_NOTE: &str = "if the row is a title, a sum or a note, remove it";
 enum Column {
     Name,
     Setting(Key),
-    /// It has no heading, so it must be empty.
+    /// A column without a heading, whose cells must be empty.
     Blank,
-    /// A comment, or a heading that is reported as an error.
+    /// A comment column, or a column whose invalid heading has already been reported.
     Ignored,
 }
 
-/// The header that the rows below it are read by.
+/// A header row, which defines the meaning of the columns in the rows below.
 struct Header {
     headings: StringRecord,
     columns: Vec<Column>,
 }
 
-/// A row with a valid name.
+/// A CSV row that has a valid interface name.
 struct Named {
     name: String,
     line: usize,
-    /// An apostrophe says that it is a name.
+    /// True if the name has a leading apostrophe, which confirms that the row is an interface and not a title or total.
     is_marked: bool,
     row: Row,
 }
 
-/// What has been read of a file, apart from its interfaces.
+/// The layout of the CSV rows read so far, for detecting stray rows and writing notes.
 #[derive(Default)]
 struct Sheet {
     named: Vec<Named>,
-    /// The lines of further headers, and of rows with only a comment.
+    /// The line numbers of additional header rows (`headers`), and of rows with only a comment (`comments`).
     headers: Vec<usize>,
     comments: Vec<usize>,
 }
 
-/// Reads the interfaces of a file. Returns notes about the rows that declare none, or may not be meant to.
+/// Reads the interfaces of a CSV file into `reader`. Returns notes about rows that were ignored, or that may not have
+/// been meant as interfaces.
 pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
-    // Each of several files that were joined may begin with a byte order mark.
+    // Concatenated files may each begin with a byte order mark.
     let text = &text.replace("\n\u{feff}", "\n");
     let lines = Lines::of(text);
     let (start, named) = match text
@@ -81,7 +84,7 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
     let first = Header::new(headings, line_at(offset), reader);
     let mut sheet = Sheet::default();
     let mut later = None;
-    // The line after the previous row, if that is under the current header.
+    // The line on which the next row starts if no empty row intervenes; `None` directly after a header.
     let mut next_line = None;
     let mut is_apart = false;
     while let Some((offset, row)) = rows.next()
@@ -93,7 +96,8 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
         let follows_gap = next_line.is_some_and(|next| line > next);
         next_line = Some(line + 1 + row.as_slice().matches('\n').count());
         is_apart |= follows_gap;
-        // The parser accepts a stray quotation mark, and reads the rows after it as a part of one cell.
+        // The CSV parser accepts an unclosed quotation mark and reads the following rows into one cell, so check for
+        // that here.
         if row.as_slice().contains('\n') && !has_closed_quotes(&body[offset..end], separator) {
             reader
                 .errors
@@ -126,8 +130,8 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
 }
 
 impl Sheet {
-    /// Reports titles and notes that would become interfaces, and interfaces that would be taken for titles. Returns
-    /// the lines of the doubtful rows that are read.
+    /// Reports errors for titles and notes that would be read as interfaces, and for interfaces above the header that
+    /// would be ignored as titles. Returns the line numbers of suspicious rows that are accepted anyway.
     fn check_stray_rows(
         &self,
         first: &Header,
@@ -159,7 +163,7 @@ impl Sheet {
         for (line, row) in titles {
             let name = first.name_in(row).trim_start_matches('\'');
             let is_like_others = match Look::of(name) {
-                // `RIS/PACS` and `Updated,2026-01-05` are titles.
+                // Rows such as `RIS/PACS` and `Updated,2026-01-05` must count as titles, not as interfaces.
                 Look::Path => first.has_settings(row) || name.starts_with(char::is_lowercase),
                 Look::Capitalized => false,
                 look => usual.has(look) && first.has_settings(row),
@@ -191,12 +195,12 @@ fn note(verb: &str, lines: &[usize], what: &str) -> Option<String> {
     (!lines.is_empty()).then(|| format!("{verb} {rows} {what} ({noun} {}{more})", shown.join(", ")))
 }
 
-/// True if each cell that begins with a quotation mark also ends with one, apart from padding.
+/// Returns true if every cell that begins with a quotation mark also ends with one, ignoring trailing whitespace.
 fn has_closed_quotes(mut text: &str, separator: u8) -> bool {
     let ends = [char::from(separator), '\n'];
     loop {
         if text.starts_with('"') {
-            // A doubled quotation mark closes the cell and opens it again.
+            // Treat an escaped (doubled) quotation mark as closing and reopening the cell.
             while let Some(quoted) = text.strip_prefix('"') {
                 let Some((_, rest)) = quoted.split_once('"') else {
                     return false;
@@ -215,7 +219,8 @@ fn has_closed_quotes(mut text: &str, separator: u8) -> bool {
     }
 }
 
-/// True if a cell needs an apostrophe in front, to be no formula, placeholder or heading.
+/// Returns true if an exported cell needs a leading apostrophe to avoid being read as a formula, placeholder, total or
+/// heading.
 pub(super) fn needs_apostrophe(heading: &str, text: &str) -> bool {
     text.starts_with(['=', '+', '-', '@'])
         || is_placeholder(text)
@@ -229,7 +234,7 @@ fn is_placeholder(text: &str) -> bool {
         .any(|placeholder| placeholder.eq_ignore_ascii_case(text))
 }
 
-/// The separator that a first line such as `sep=;` names.
+/// Returns the separator that a first line such as `sep=;` declares.
 pub(super) fn separator_in(line: &str) -> Option<u8> {
     let line = line.trim_start_matches('"').to_ascii_lowercase();
     line.strip_prefix("sep=")?
@@ -238,7 +243,7 @@ pub(super) fn separator_in(line: &str) -> Option<u8> {
         .filter(u8::is_ascii)
 }
 
-/// The rows that have any text, each with its offset.
+/// Returns the nonblank CSV rows, each with its byte offset in `text`.
 pub(super) fn rows(text: &str, separator: u8) -> impl Iterator<Item = (usize, StringRecord)> {
     let csv = ReaderBuilder::new()
         .delimiter(separator)
@@ -247,7 +252,7 @@ pub(super) fn rows(text: &str, separator: u8) -> impl Iterator<Item = (usize, St
         .from_reader(text.as_bytes());
     let rows = csv.into_records().map(move |row| {
         let row = row.expect("the text is UTF-8 and in memory, and rows may have any length");
-        // The position is that of the empty lines before the row.
+        // The parser's position points at any empty lines before the row, so skip those.
         let offset = row.position().map_or(0, |at| at.byte() as usize);
         let empty_lines = text.as_bytes()[offset..]
             .iter()
@@ -257,7 +262,8 @@ pub(super) fn rows(text: &str, separator: u8) -> impl Iterator<Item = (usize, St
     rows.filter(|(_, row)| !row.as_slice().trim().is_empty())
 }
 
-/// The separator, which is the one that gives a header the most settings, and the number of rows above the first header.
+/// Finds the first header row. Returns the separator that yields the most known settings in a header, and the number of
+/// rows above the header.
 fn find_header(text: &str, separators: &[u8]) -> Option<(u8, usize)> {
     let mut best = None;
     for &separator in separators {
@@ -266,7 +272,7 @@ fn find_header(text: &str, separators: &[u8]) -> Option<(u8, usize)> {
         let Some(known) = candidates.iter().map(|(_, row)| settings_in(row)).max() else {
             continue;
         };
-        // A title such as `Name,Anna` is no header if a better one follows.
+        // Skip a title such as `Name,Anna` if a more plausible header follows.
         let is_valid = |row: &StringRecord| row.iter().all(|cell| Column::of(cell).is_ok());
         let first = candidates
             .iter()
@@ -286,7 +292,7 @@ fn has_name(row: &StringRecord) -> bool {
             .any(|cell| cell.trim().eq_ignore_ascii_case("name"))
 }
 
-/// The number of cells that are headings of settings.
+/// Counts the cells of a row that are valid names of settings.
 fn settings_in(row: &StringRecord) -> usize {
     row.iter().filter(|cell| Key::parse(cell).is_ok()).count()
 }
@@ -298,7 +304,8 @@ impl Column {
             "" => Ok(Self::Blank),
             "name" => Ok(Self::Name),
             text if text.starts_with('#') => Ok(Self::Ignored),
-            // `stage.notes.KEY` is a setting, also if it is misspelt.
+            // A heading with a dot, such as `stage.notes.KEY`, is always a setting and never a comment, even if
+            // misspelled.
             text if !text.contains('.') && text.split(|c: char| !c.is_alphabetic()).any(is_comment) => {
                 Ok(Self::Ignored)
             }
@@ -342,7 +349,7 @@ impl Header {
         Self { headings, columns }
     }
 
-    /// The cells of a row that have text, each with its number and its column.
+    /// Returns the nonempty cells of a row as `(index, column, trimmed text)`.
     fn cells<'a>(
         &'a self,
         row: &'a StringRecord,
@@ -381,7 +388,8 @@ impl Header {
             .eq(self.headings.iter().map(identifier))
     }
 
-    /// Declares the interface of a row, or reports why the row has none.
+    /// Declares the interface that a row describes. If the row is malformed or lacks a valid name, records an error and
+    /// returns `None`.
     fn read_row(&self, row: &StringRecord, line: usize, reader: &mut Reader<'_>) -> Option<Named> {
         if let Err((place, text)) = self.check_row(row) {
             reader.errors.add(line, &place, &text);
@@ -438,7 +446,8 @@ impl Header {
         Some(named)
     }
 
-    /// Fails, with a place and a text, if a row is too short or has a cell that is not meant as a value.
+    /// Checks that a row is long enough and has no cell that looks like a placeholder, total or heading. The error is
+    /// `(column label, message)`.
     fn check_row(&self, row: &StringRecord) -> Result<(), (String, String)> {
         let needed = self
             .columns
@@ -474,7 +483,8 @@ impl Header {
     }
 }
 
-/// Lets a heading such as `STAGE.CHECK.LEASE_MS` name the row's stage `check`.
+/// Matches stage and destination names in headings case-insensitively, so that `STAGE.CHECK.LEASE_MS` refers to the
+/// row's stage `check`.
 fn match_case(own: &mut [Entry], reader: &mut Reader<'_>) {
     if own.iter().all(|entry| entry.key.field().is_some()) {
         return;
@@ -484,7 +494,7 @@ fn match_case(own: &mut [Entry], reader: &mut Reader<'_>) {
         .iter()
         .filter(|entry| matches!(entry.key.field(), Some("stages" | "destinations")))
     {
-        // An error is reported when the interface is declared.
+        // Ignore errors here; they are reported when the interface is declared.
         let _ = entry.key.set(&mut config, &entry.text);
     }
     for at in 0..own.len() {
@@ -501,7 +511,7 @@ fn match_case(own: &mut [Entry], reader: &mut Reader<'_>) {
     }
 }
 
-/// Names a column by its heading, or else by its number.
+/// Labels a column for an error message, by its heading or else by its 1-based number.
 fn place(header: &StringRecord, number: usize) -> String {
     match header.get(number).map_or("", str::trim) {
         "" => format!("column {}", number + 1),

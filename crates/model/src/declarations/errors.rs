@@ -1,19 +1,20 @@
-//! The errors of a file.
+//! Collects and formats the errors in an input file.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use ordo_format::escape::one_line;
 
-/// Errors after which the rest of a file is not read.
+/// Maximum number of errors to collect before parsing stops.
 const COLLECTED_MAX: usize = 1_000;
-/// Errors that are printed.
+/// Maximum number of errors to print.
 const SHOWN_MAX: usize = 50;
-/// Characters of a place and of a text, both of which may quote the file.
+/// Maximum lengths of an error's location and message, in characters. Both may quote the file.
 const PLACE_CHARS_MAX: usize = 100;
 const TEXT_CHARS_MAX: usize = 500;
 
-/// What is wrong with a file, in the order of its lines. An error in a template counts once.
+/// The errors in a file as `(line, message)`, ordered by line. Duplicates are merged, so an error in a template is
+/// reported once.
 #[derive(Debug, Default)]
 pub struct FileErrors(BTreeSet<(usize, String)>);
 

@@ -1,4 +1,4 @@
-//! Writes interfaces as a file that declares them.
+//! Exports interfaces as a declaration file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use super::stray_rows::{Look, Row, Usual};
 use super::{Format, Start};
 use crate::settings::{self, Part, literal, literals};
 
-/// Writes the settings that differ from their defaults. In TOML, interfaces with equal settings share a template.
+/// Formats the interfaces as a declaration file, with only the settings that differ from their defaults. In TOML,
+/// interfaces with identical settings share a template.
 pub fn export(interfaces: &[Interface], format: Format) -> String {
     let default = settings::defaults();
     let configs = interfaces.iter().map(|interface| {
@@ -114,7 +115,8 @@ fn to_toml(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
     head + &tables
 }
 
-/// Names a template after the first word of its first interface, with a number from its second use on.
+/// Names a template after the first word in the name of the first interface that uses it. If that word is taken,
+/// appends a number, as in `lab-2`.
 fn template_name(interface: &str, stems: &mut BTreeMap<String, usize>) -> String {
     let mut words = interface.split(|c: char| !c.is_ascii_alphabetic());
     let stem = words.find(|word| !word.is_empty()).unwrap_or("shared");
@@ -126,7 +128,7 @@ fn template_name(interface: &str, stems: &mut BTreeMap<String, usize>) -> String
     }
 }
 
-/// The lines of a configuration, without `paused` and `draining`.
+/// Formats the non-default settings as TOML lines, except `paused` and `draining`.
 fn body(config: &InterfaceConfig) -> String {
     let mut lines = String::new();
     for (key, text) in settings::non_defaults(config) {

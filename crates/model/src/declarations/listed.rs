@@ -1,4 +1,4 @@
-//! Reads a list of interfaces, one in each row, as a database or a spreadsheet exports it: with or without a header.
+//! Reads a list of interfaces, one per row, as exported from a database or spreadsheet, with or without a header.
 
 use csv::StringRecord;
 
@@ -6,7 +6,7 @@ use super::csv_file::{SEPARATORS, rows, separator_in};
 use super::{FileErrors, Format, INTERFACES_MAX, Lines, decode, sql_output};
 use crate::settings::identifier;
 
-/// Headings of the column of names, without spaces and underscores.
+/// Headings that identify the column of interface names, with spaces and underscores removed.
 const NAME_HEADINGS: [&str; 6] = [
     "interface",
     "interfaces",
@@ -16,11 +16,12 @@ const NAME_HEADINGS: [&str; 6] = [
     "names",
 ];
 
-/// The rows of a file that have any text.
+/// A parsed list of interfaces: the headings and the nonblank rows.
 pub(crate) struct Listed {
-    /// The headings as identifiers; empty without a header.
+    /// The headings, normalized to identifiers; empty if the file has no header.
     pub(crate) headings: Vec<String>,
-    /// The column of the names: the one with such a heading, or else the only one that can have them.
+    /// The index of the column with the interface names: the column with a matching heading, or else the only plausible
+    /// one.
     pub(crate) names: usize,
     pub(crate) rows: Vec<ListedRow>,
 }
@@ -31,20 +32,20 @@ pub(crate) struct ListedRow {
 }
 
 impl ListedRow {
-    /// A cell without padding and quotation marks; empty beyond the last.
+    /// Returns a cell without surrounding whitespace and quotation marks, or an empty string if the row is too short.
     pub(crate) fn cell(&self, column: usize) -> &str {
         let cell = self.cells.get(column).unwrap_or_default();
         cell.trim().trim_matches(['"', '\''])
     }
 
-    /// The number of cells through the last one with text.
+    /// Returns the number of cells, not counting trailing empty cells.
     pub(crate) fn width(&self) -> usize {
         let last = (0..self.cells.len()).rfind(|at| !self.cell(*at).is_empty());
         last.map_or(0, |last| last + 1)
     }
 }
 
-/// True for the heading of a column of sequences.
+/// Returns true if a heading suggests a column of sequence numbers.
 pub(crate) fn is_about_sequences(heading: &str) -> bool {
     ["seq", "checkpoint"]
         .iter()
@@ -55,7 +56,7 @@ fn is_about_names(heading: &str) -> bool {
     NAME_HEADINGS.contains(&heading.replace('_', "").as_str())
 }
 
-/// `None` if several columns may have the names.
+/// Returns the index of the column with the interface names, or `None` unless exactly one column qualifies.
 fn column_of_names(headings: &[String]) -> Option<usize> {
     if headings.len() < 2 {
         return Some(0);
@@ -72,7 +73,7 @@ fn column_of_names(headings: &[String]) -> Option<usize> {
     columns.next().is_none().then_some(first)
 }
 
-/// Reads the rows, and reports those without a valid name to `errors`.
+/// Parses a list of interfaces. Rows without a valid name are dropped and reported to `errors`.
 pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     let text = decode(bytes, Format::Csv).unwrap_or_else(|text| {
         errors.add(0, "", &text);
@@ -82,7 +83,8 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     let text = table.csv;
     let first = text.lines().find(|line| !line.trim().is_empty());
     let first = first.unwrap_or_default();
-    // No name has a separator in it.
+    // Interface names cannot contain separators, so the first separator character in the first line must be the
+    // delimiter.
     let found = first
         .bytes()
         .find(|byte| !table.has_header && SEPARATORS.contains(byte));
@@ -115,7 +117,7 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     if (table.has_header || is_header) && !rows.is_empty() {
         let header = rows.remove(0);
         if table.has_header {
-            // sqlcmd gives a computed column no heading.
+            // Keep trailing empty headings, because sqlcmd prints no heading for a computed column.
             headings.resize(header.cells.len(), String::new());
         }
     } else {

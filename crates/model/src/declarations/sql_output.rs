@@ -1,12 +1,13 @@
-//! Turns a table as sqlplus, sqlcmd or psql print it into CSV, line for line, so that errors name the right lines.
+//! Converts a table printed by sqlplus, sqlcmd or psql to CSV. Line numbers are preserved, so that errors refer to the
+//! original lines.
 //!
-//! The rule of dashes says which line is the header, and where the columns are. A row that does not fit it is an error,
-//! because a value may then be in the wrong column.
+//! The *rule*, the line of dashes under the header, identifies the header and the column positions. A row that does not
+//! fit the rule is an error, because a value could end up in the wrong column.
 
 use super::FileErrors;
 use super::csv_file::SEPARATORS;
 
-/// Beginnings of the lines that the programs print around a result. No name of an interface begins so.
+/// Prefixes of the status lines that SQL clients print around a result. No interface name can begin with one of them.
 const CHATTER: [&str; 6] = [
     "SQL>",
     "Changed database context to ",
@@ -15,19 +16,19 @@ const CHATTER: [&str; 6] = [
     "Completion time: ",
     "no rows selected",
 ];
-/// Distance of the tab stops with which sqlplus replaces spaces.
+/// The tab width that sqlplus assumes when it replaces spaces with tabs.
 const TAB_WIDTH: usize = 8;
 
-/// A file without what the program has added to its rows.
+/// The output of an SQL client as CSV, without the client's decorations and status lines.
 pub(super) struct Table {
     pub(super) csv: String,
-    /// True if a rule has marked the first row as the header.
+    /// True if a line of dashes marked the first row as the header.
     pub(super) has_header: bool,
-    /// The number of rows that the program has reported.
+    /// The row count that the SQL client printed, if any.
     pub(super) count: Option<usize>,
 }
 
-/// Leaves a file that is CSV already as it is.
+/// Converts an SQL client's output to CSV. Text that is already CSV passes through unchanged.
 pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
     let text = text
         .replace('─', "-")
@@ -42,7 +43,7 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
         if let Some(rows) = rows {
             count = Some(rows.saturating_add(count.unwrap_or(0)));
         }
-        // sqlplus echoes the further lines of a statement with their numbers.
+        // sqlplus echoes the continuation lines of a statement with line numbers.
         let is_numbered = line.get(..5).is_some_and(|margin| {
             margin.starts_with(' ') && margin.ends_with(' ') && margin.trim().parse::<u8>().is_ok()
         });
@@ -54,7 +55,8 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
     let first = lines
         .iter()
         .position(|line| !line.trim().is_empty() && !is_rule(line));
-    // A list may have a rule between two groups of names, but no column is called `lab/a`.
+    // A line above dashes is the header unless it looks like an interface name, such as `lab/a`: a plain list may use
+    // dashes to separate groups.
     let header = first.filter(|at| {
         lines.get(at + 1).is_some_and(|line| is_rule(line)) && !lines[*at].contains(['/', '-'])
     });
@@ -69,7 +71,7 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
     }
 }
 
-/// Reads `(2 rows)`, `(2 rows affected)` and `2 rows selected.`.
+/// Parses the row count from `(2 rows)`, `(2 rows affected)` or `2 rows selected.`.
 fn row_count(line: &str) -> Option<usize> {
     let (number, words) = line.trim().trim_start_matches('(').split_once(" row")?;
     let end = words.trim_start_matches("(s)").trim_start_matches('s');
@@ -87,7 +89,8 @@ fn is_rule(line: &str) -> bool {
             .all(|byte| b"-+ ".contains(&byte) || SEPARATORS.contains(&byte))
 }
 
-/// Spaces separate columns only if each row is a word and a number.
+/// Converts headerless output to CSV lines. Spaces are treated as column separators only if every row consists of a
+/// word and a number.
 fn without_header(lines: &[&str]) -> Vec<String> {
     let lines = lines
         .iter()
@@ -117,7 +120,7 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
         .split(|character| character != '-')
         .filter(|dashes| !dashes.is_empty())
         .count();
-    // `sqlcmd -W` pads nothing.
+    // Columns are not always padded to fixed widths: `sqlcmd -W` separates them with a single space.
     let is_padded = lines
         .iter()
         .any(|line| line.contains("  ") || line.contains('\t'));
@@ -160,7 +163,8 @@ fn under_header(lines: &[&str], at: usize, errors: &mut FileErrors) -> Vec<Strin
     rows
 }
 
-/// Cuts a line at those gaps of the rule at which it has a space too.
+/// Splits a line into cells at the gaps in `rule`, the line of dashes under the header. A gap counts only if the line
+/// also has a space there.
 fn cut_at_gaps(line: &str, rule: &str) -> Vec<String> {
     let mut characters = Vec::new();
     for character in line.chars() {

@@ -1,26 +1,26 @@
-//! The keys of a file that act only when an interface is created.
+//! The settings in a declaration file that apply only when an interface is created.
 
 use ordo_client::proto::Interface;
 use ordo_core::limits::FIRST_SEQUENCE_MAX;
 
 use crate::settings::value;
 
-/// The value of `first_sequence` that leaves it to be set later.
+/// The value of `first_sequence` which means that an operator will set the first sequence later.
 const PENDING: &str = "pending";
 
-/// How a new interface starts.
+/// The initial state of a newly created interface.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Start {
-    /// Every destination has an operator hold.
+    /// True if every destination starts with an operator hold.
     pub held: bool,
-    /// The sequence of its first message; 0 if the file gives none.
+    /// The sequence of the interface's first message; 0 if the file does not set it.
     pub first_sequence: u64,
-    /// It accepts nothing until its first sequence is set.
+    /// True if the interface accepts no messages until its first sequence is set.
     pub is_pending: bool,
 }
 
 impl Start {
-    /// The start that gives a copy of an interface its holds and its first sequence.
+    /// Returns the creation settings that reproduce an existing interface's holds and first sequence.
     pub(super) fn of(interface: &Interface) -> Self {
         let all = &interface.destinations;
         Self {
@@ -33,7 +33,7 @@ impl Start {
         }
     }
 
-    /// Sets a value; `None` if the field is one of the configuration.
+    /// Parses `text` and sets the named field. Returns `None` if `field` is not a creation setting.
     pub(super) fn set(&mut self, field: &str, text: &str) -> Option<Result<(), String>> {
         match field {
             "held" => Some(value::boolean(text).map(|held| self.held = held)),
@@ -50,7 +50,7 @@ impl Start {
         }
     }
 
-    /// The values that differ from their defaults, as [`Start::set`] reads them.
+    /// Returns the values that differ from their defaults, as `(key, text)` pairs that [`Start::set`] accepts.
     pub(crate) fn non_defaults(self) -> Vec<(&'static str, String)> {
         let held = self.held.then(|| ("held", true.to_string()));
         let first = match self.first_sequence {
@@ -61,7 +61,7 @@ impl Start {
         held.into_iter().chain(first).collect()
     }
 
-    /// Says which of the values an existing interface does not get.
+    /// Returns a warning for each creation setting that differs from the existing interface and is therefore ignored.
     pub(crate) fn ignored_by(self, interface: &Interface) -> impl Iterator<Item = &'static str> {
         let held = (self.held && !Self::of(interface).held)
             .then_some("`held` acts only at creation, so delivery is not held again");

@@ -1,10 +1,10 @@
-//! Finds the rows of a sheet that would be valid interfaces, but are more likely titles, sums or notes.
+//! Detects spreadsheet rows that would be valid interface declarations, but are more likely titles, totals or notes.
 //!
-//! `Radiology,,,` may be a section's title or an interface with default settings. Nothing but its position and the
-//! look of the other names tells them apart. Such a row is an error where the layout shows a title, and is otherwise
-//! read with a note, because valid files have such names too.
+//! `Radiology,,,` may be a section title or an interface with default settings. The only clues are the row's position
+//! and the style of the other names. Such a row is an error if the layout indicates a title. Otherwise it is accepted
+//! with a note, because valid files contain such names too.
 
-/// Words for a row of sums, without separators.
+/// Words that label a totals row, in lowercase and without punctuation.
 const SUMS: [&str; 12] = [
     "sum",
     "total",
@@ -20,36 +20,36 @@ const SUMS: [&str; 12] = [
     "soustotal",
 ];
 
-/// Words for other calculated rows, which may also be names of interfaces.
+/// Words that label other aggregate rows, but could also be interface names.
 const AGGREGATES: [&str; 7] = ["count", "average", "avg", "mean", "median", "min", "max"];
 
-/// A row that names an interface.
+/// The features of a CSV row that indicate whether it is an interface or a title.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Row {
     pub(super) look: Look,
     pub(super) has_settings: bool,
-    /// An empty row is above it, and since then no name that is written like the first one of the file.
+    /// True if an empty row precedes this row, with no name in between that has the style of the file's first name.
     pub(super) is_apart: bool,
-    /// The next row is a header.
+    /// True if the next row is a header.
     pub(super) is_above_header: bool,
-    /// It is directly under an empty row, or the sheet's first header has a title.
+    /// True if the row directly follows an empty row, or the sheet has a title above its first header.
     pub(super) may_be_title: bool,
 }
 
-/// How a name is written.
+/// The spelling style of a name, which helps to distinguish interface names from titles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Look {
-    /// `lab/north`, which only an interface is called.
+    /// Contains a slash, like `lab/north`, and is therefore taken for an interface name.
     Path,
-    /// `Radiology`.
+    /// One capitalized word, like `Radiology`.
     Capitalized,
-    /// `2026-01-05` or `---`.
+    /// Contains no letters, like `2026-01-05` or `---`.
     NoLetters,
-    /// `RAD`.
+    /// Only uppercase letters, like `RAD`.
     Upper,
-    /// `rad`.
+    /// Only lowercase letters, like `rad`.
     Lower,
-    /// `rad-2`.
+    /// Any other style, like `rad-2`.
     #[default]
     Mixed,
 }
@@ -68,7 +68,7 @@ impl Look {
     }
 }
 
-/// The looks of the names that are certainly interfaces.
+/// The name styles of those rows in a file that are certainly interfaces.
 pub(super) struct Usual(Vec<Look>);
 
 impl Usual {
@@ -90,7 +90,7 @@ impl Usual {
         self.0.contains(&look)
     }
 
-    /// True if a row is more likely a title or a note.
+    /// Returns true if the row is more likely a title or a note than an interface.
     pub(super) fn doubts(&self, row: Row) -> bool {
         let is_bare = !row.has_settings;
         match row.look {
@@ -101,7 +101,8 @@ impl Usual {
         }
     }
 
-    /// True if a row is too unlikely an interface to be read. An export `is_sorted`, and has no empty rows.
+    /// Returns true if the row is so unlikely to be an interface that it is an error. `is_sorted` says that the file's
+    /// names are sorted. An exported file is sorted and has no empty rows, so it is not refused.
     pub(super) fn refuses(&self, row: Row, is_sorted: bool) -> bool {
         let is_among_paths = self.0 == [Look::Path] && !is_sorted;
         self.doubts(row)
@@ -110,14 +111,14 @@ impl Usual {
     }
 }
 
-/// True for a name such as `Total`, `sub-total` or `subtotal_lab`.
+/// Returns true if the name labels a totals row, such as `Total`, `sub-total` or `subtotal_lab`.
 pub(super) fn is_sum(name: &str) -> bool {
     let word = name.chars().filter(char::is_ascii_alphanumeric);
     let word = word.collect::<String>().to_ascii_lowercase();
     !name.contains('/') && (word.contains("subtotal") || SUMS.contains(&word.as_str()))
 }
 
-/// True for a name such as `Average` or `lab/total`.
+/// Returns true if the name might label an aggregate row, such as `Average` or `lab/total`.
 pub(super) fn may_be_sum(name: &str) -> bool {
     let last = name.rsplit('/').next().unwrap_or(name);
     is_sum(last)

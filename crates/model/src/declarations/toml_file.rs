@@ -1,4 +1,5 @@
-//! Reads TOML: `[template.NAME]` tables, and `[[interface]]` tables that may name one of them.
+//! Reads interface declarations from TOML: `[template.NAME]` tables, and `[[interface]]` tables that may each refer to
+//! a template.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,25 +12,28 @@ use super::toml_parts::{Document, Parts};
 use super::{Entry, FileErrors, Lines, Reader, extend, too_many_interfaces};
 use crate::settings::{Key, literals};
 
-/// Most settings of a template or an interface with those that it inherits: several times as many as there are.
+/// Maximum number of settings in a template or interface, including inherited ones. This is several times the number of
+/// settings that exist.
 const ENTRIES_MAX: usize = 2_000;
 
-/// Most tables, keys and array items in one interface, and outside of all interfaces. These bound the parser's memory.
+/// Maximum numbers of tables, keys and array items within one interface, and outside all interfaces. These limits bound
+/// the parser's memory.
 const INTERFACE_ITEMS_MAX: usize = 10_000;
 const OTHER_ITEMS_MAX: usize = 1_000_000;
 
 type Table = Vec<(Spanned<String>, Node)>;
 
-/// A TOML value whose keys know their positions. Reading it by hand finds all errors, where serde stops at the first.
+/// A TOML value whose keys carry their source positions. Walking this tree by hand reports all errors, whereas a serde
+/// derive would stop at the first.
 enum Node {
-    /// A string, an integer or a Boolean.
+    /// A string, integer or boolean, converted to text.
     Text(String),
     Float,
     Array(Vec<Node>),
     Table(Table),
 }
 
-/// Reads one part of a file.
+/// Reads the templates and interfaces in one part of a TOML file.
 struct File<'a, 'b> {
     lines: &'a Lines<'a>,
     document: &'a Document,
@@ -37,7 +41,7 @@ struct File<'a, 'b> {
     reader: &'a mut Reader<'b>,
 }
 
-/// Reads the interfaces of a file.
+/// Reads the interfaces of a TOML file into `reader`.
 pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
     let lines = Lines::of(text);
     let parts = Parts::of(text);
@@ -63,7 +67,7 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
     }
 }
 
-/// Refuses a file that is too large to parse, with the line and the text of the error.
+/// Rejects a file that is too large to parse. The error is `(line, message)`.
 fn check_sizes(parts: &Parts, lines: &Lines<'_>) -> Result<(), (usize, String)> {
     if parts.has_too_many_interfaces() {
         return Err((0, too_many_interfaces()));
@@ -109,7 +113,8 @@ impl File<'_, '_> {
         }
     }
 
-    /// Reports a syntax error in place of all other errors, which may only be its consequences. `text` is the whole file.
+    /// Reports a syntax error and discards all other errors, which may only be consequences of it. `text` is the whole
+    /// file.
     fn syntax_error(&mut self, text: &str, error: &toml::de::Error) {
         let line = error.span().map_or(0, |span| self.line_at(span.start));
         let message = error.message().trim().replace('\n', "; ");
@@ -167,7 +172,7 @@ impl File<'_, '_> {
         self.reader.declare(name, line, entries);
     }
 
-    /// The settings of a table, after those of its template.
+    /// Returns the settings of a table, preceded by the settings that it inherits from its template.
     fn entries<'t>(
         &mut self,
         table: impl Iterator<Item = &'t (Spanned<String>, Node)>,
@@ -251,7 +256,8 @@ impl File<'_, '_> {
         }
     }
 
-    /// The text of a list of stages or destinations. The settings of items that are tables become entries of their own.
+    /// Converts an array of stages or destinations to the text form, joined by `;`. The settings of items that are
+    /// tables are appended to `own` as separate entries.
     fn parts(
         &mut self,
         kind: &str,
@@ -338,7 +344,7 @@ impl<'de> Visitor<'de> for NodeVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
         let mut table = Table::new();
-        // The parser passes a date as a table whose key has no position.
+        // The parser represents a date as a table whose key has no position, so reading that key fails.
         let is_date = |_: A::Error| {
             <A::Error as serde::de::Error>::custom(
                 "no setting takes a date or a time of day; quote it if it is a name",

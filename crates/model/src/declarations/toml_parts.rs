@@ -1,8 +1,8 @@
 //! Splits a TOML file into parts that can be parsed one at a time: each interface, and the rest with the templates.
 //!
 //! The parser builds a whole document in memory, at up to 1.3 KB for each table, key and array item. Parsed at once, a
-//! valid file of 32 MiB would take 3 GB, and 30 MB of `1,` would take 8 GB. The lexer needs no memory, so it finds the
-//! parts and counts their items first.
+//! valid file of 32 MiB would take 3 GB, and 30 MB of `1,` would take 8 GB. The lexer does not allocate, so it is used
+//! first to find the parts and count their items.
 //!
 //! Splitting validates nothing. Every byte of the file goes to exactly one part, and the parser finds the errors there.
 
@@ -14,44 +14,44 @@ use toml_parser::lexer::{Token, TokenKind};
 
 use super::INTERFACES_MAX;
 
-/// The header that begins an interface, as it is usually written.
+/// The usual spelling of the table header that begins an interface.
 const HEADER: &str = "[[interface]]";
 
-/// The parts of a file.
+/// A TOML file, split into parts that can be parsed separately.
 #[derive(Default)]
 pub(super) struct Parts {
-    /// Everything outside of the interfaces.
+    /// Everything outside the interfaces, such as templates.
     pub(super) rest: Part,
-    /// In the order of the file. Splitting stops once there are more than a file may have.
+    /// One part per interface, in file order. Splitting stops once the limit on interfaces is exceeded.
     pub(super) interfaces: Vec<Part>,
 }
 
-/// Pieces of a file that form a TOML document together.
+/// Byte ranges of a file that together form one TOML document.
 #[derive(Default)]
 pub(super) struct Part {
-    /// Ascending. An interface has several if a template stands between its tables.
+    /// The byte ranges, in ascending order. An interface has several if a template lies between its tables.
     ranges: Vec<Range<usize>>,
     /// The number of tables, keys and array items, estimated from the punctuation.
     pub(super) items: usize,
-    /// True for an item of `interface = [...]`.
+    /// True if the part is an element of the inline array `interface = [...]`.
     is_inline: bool,
 }
 
-/// The text of a part.
+/// The text of one part as a standalone TOML document, with a mapping back to offsets in the file.
 pub(super) struct Document {
     pub(super) text: String,
-    /// For each range of the part, its start in `text` and in the file.
+    /// For each range of the part: `(start in text, start in the file)`.
     starts: Vec<(usize, usize)>,
 }
 
-/// Where the tokens that the lexer has reached belong.
+/// The section of the TOML file that the lexer is currently in.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
-    /// The keys before the first header.
+    /// The top-level keys before the first table header.
     Root,
     /// The value of `interface = [...]`.
     InlineArray,
-    /// A table of the last interface.
+    /// A table that belongs to the most recent interface.
     Interface,
     OtherTable,
 }
@@ -59,10 +59,11 @@ enum Place {
 struct Splitter {
     parts: Parts,
     place: Place,
-    /// True if the key `interface` is defined otherwise than by `[[interface]]`. Such headers then stay in the rest,
-    /// where the parser reports the conflict.
+    /// True if the key `interface` is defined other than by `[[interface]]`. Later `[[interface]]` headers then stay in
+    /// `parts.rest`, where the parser reports the conflict.
     is_key_taken: bool,
-    /// The start of the text that belongs to no part yet, and the number of items in that text.
+    /// The offset of the text that is not yet assigned to a part (`start`), and the number of items in that text
+    /// (`items`).
     start: usize,
     items: usize,
 }
@@ -81,7 +82,8 @@ impl Parts {
         for token in tokens(text) {
             let span = token.span();
             let line = &text[span.start()..];
-            // No value can look like the header, so an unclosed bracket does not swallow the following interfaces.
+            // No value can look like `[[interface]]`, so treat that as a header at any depth. An unclosed bracket then
+            // cannot swallow the following interfaces.
             if is_line_start && (depth == 0 || line.starts_with(HEADER)) {
                 depth = 0;
                 if token.kind() == TokenKind::LeftSquareBracket || splitter.place == Place::Root {
@@ -111,14 +113,16 @@ impl Parts {
         splitter.parts
     }
 
-    /// The part after the last comma of an inline array may be empty, and is therefore not counted.
+    /// Returns true if the file exceeds the limit on interfaces. One extra part is allowed, because a trailing comma in
+    /// an inline array produces an empty part.
     pub(super) fn has_too_many_interfaces(&self) -> bool {
         self.interfaces.len() > INTERFACES_MAX + 1
     }
 }
 
 impl Splitter {
-    /// Follows a header, or a key before the first header. `line` is the file from the offset `start` on.
+    /// Updates the current section at a line that holds a table header or a top-level key. `line` is the rest of the
+    /// file from offset `start`.
     fn begin_line(&mut self, line: &str, start: usize) {
         let words = first_words(line);
         if words[0] == "[" {
@@ -147,7 +151,8 @@ impl Splitter {
         }
     }
 
-    /// Cuts the items out of the inline array, each with its comma. `depth` is that after the token.
+    /// Splits the inline array into one part per element, including the element's comma. `depth` is the bracket depth
+    /// after `token`.
     fn split_array(&mut self, token: Token, depth: usize) {
         let end = match (token.kind(), depth) {
             (TokenKind::LeftSquareBracket, 1) => return self.assign(token.span().end(), false),
@@ -165,7 +170,8 @@ impl Splitter {
         self.assign(end, true);
     }
 
-    /// Gives the text up to `end` to the last interface, or to the rest.
+    /// Assigns the unassigned text up to `end` to the last interface if `is_of_interface` is set, and otherwise to
+    /// `parts.rest`.
     fn assign(&mut self, end: usize, is_of_interface: bool) {
         let part = match self.parts.interfaces.last_mut() {
             Some(last) if is_of_interface => last,
@@ -181,7 +187,7 @@ impl Splitter {
 }
 
 impl Part {
-    /// The offset in the file at which the part begins.
+    /// Returns the offset in the file at which the part begins.
     pub(super) fn start(&self) -> usize {
         self.ranges.first().map_or(0, |range| range.start)
     }
@@ -217,7 +223,7 @@ fn tokens(text: &str) -> impl Iterator<Item = Token> {
     all.filter(|token| !matches!(token.kind(), TokenKind::Whitespace | TokenKind::Comment))
 }
 
-/// The first tokens of a text as they are written, except that the key `interface` loses its quotes and escapes.
+/// Returns the first four tokens of `text` verbatim, except that a quoted or escaped `interface` key is decoded.
 fn first_words(text: &str) -> [&str; 4] {
     let source = Source::new(text);
     let mut words = tokens(text).filter_map(|token| source.get(token));

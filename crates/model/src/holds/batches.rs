@@ -1,8 +1,9 @@
-//! The parts of a plan that act on many messages of an interface at once: the repairs that send an outage's messages in
-//! order, and the dismissal of final rejections.
+//! The steps of a hold plan that act on many messages of an interface at once: repairs that send an outage's failed
+//! messages in order, and the dismissal of final rejections.
 //!
-//! One repair has to cover all of an interface's messages, or they would not arrive in order of origin. A redrive takes
-//! only dead letters and a resend takes none, so an interface that has both kinds is reprocessed.
+//! A single repair must cover all failed messages of an interface, or they would not arrive in order of origin. A
+//! redrive accepts only dead letters, and a resend accepts no dead letters, so an interface with both dead letters and
+//! final rejections is reprocessed.
 
 use std::collections::BTreeMap;
 
@@ -15,25 +16,27 @@ use super::{HoldAction, HoldPlan, Holds, PlannedHold, is_outage};
 use crate::resend::{Repair, RepairPlan, Selected, reason_text};
 use crate::{calls, instance, refused};
 
-/// Most sequences in one call that dismisses rejections.
+/// Maximum number of sequences in one call that dismisses rejections.
 const DISMISSED_AT_ONCE: usize = 10_000;
 
-/// For each interface of a repair, the sequences that it left out with their reasons, or why it is not finished.
+/// The result of a repair for each interface, by name: the sequences that were left out, each with the reason, or the
+/// error that kept the repair from finishing.
 type Repaired = BTreeMap<String, Result<BTreeMap<u64, &'static str>, CallError>>;
 
-/// What has become of the batches of a plan.
+/// The results of a hold plan's batch steps: repairs and dismissals.
 #[derive(Default)]
 pub(super) struct Batches {
-    /// One for each of the plan's repairs.
+    /// One result per repair, in the order of `HoldPlan::repairs`.
     repaired: Vec<Repaired>,
-    /// The error after which no more interfaces' rejections were dismissed.
+    /// The error that stopped the dismissal of rejections for the remaining interfaces, if any.
     dismissal_error: Option<CallError>,
-    /// The result for each interface whose dismissal was attempted.
+    /// The result for each interface whose dismissal was attempted, by interface name.
     dismissed: BTreeMap<String, Result<(), CallError>>,
 }
 
 impl HoldPlan {
-    /// The plan for what [`HoldSelection::decidable`](super::HoldSelection::decidable) has read. It changes nothing.
+    /// Builds the plan, including any repairs, for the holds that
+    /// [`HoldSelection::decidable`](super::HoldSelection::decidable) returned. Changes nothing.
     pub async fn prepare(
         admin: &Admin,
         holds: Holds,
@@ -68,11 +71,12 @@ impl HoldPlan {
         Ok(())
     }
 
-    /// Decides which repair covers each hold, and returns the sequences of each repair.
+    /// Assigns holds to repairs where that is needed to preserve order, and returns the scope and sequences of each
+    /// repair.
     fn assign_repairs(&mut self) -> Vec<(RepairScope, Vec<Selected>)> {
         let mut repairs: Vec<(RepairScope, Vec<Selected>)> = Vec::new();
-        // A repair takes an interface's other failures too. If dead letter 5 and the held message 8 have the same key,
-        // a retry of 8 in place would overtake 5.
+        // Once an interface needs a repair, the repair must cover all of the interface's failures. If dead letter 5 and
+        // held message 8 have the same key, retrying 8 in place would overtake 5.
         let by_interface = self.holds.chunk_by_mut(|a, b| a.interface == b.interface);
         for holds in by_interface.filter(|holds| needs_repair(holds)) {
             let kind = kind_of_repair(holds);
@@ -86,7 +90,7 @@ impl HoldPlan {
                     repairs.len() - 1
                 });
                 hold.repair = Some(index);
-                // The message that blocks a destination is no dead letter yet, so a redrive cannot take it.
+                // A message that blocks a destination is not a dead letter yet, so a redrive cannot include it.
                 hold.redriven |= !is_redrive || hold.destination.is_empty() || hold.generation > 0;
                 if hold.redriven {
                     let mut selected = Selected::dead_letter(
@@ -103,8 +107,8 @@ impl HoldPlan {
         repairs
     }
 
-    /// The risks of its repairs that someone has to accept, by answering a question or by naming the plan's id. Sending
-    /// final rejections is the purpose of the command, so their warning is not among these.
+    /// Returns the risks of the plan's repairs that the operator must accept, at a prompt or by passing the plan's id.
+    /// The warning about sending final rejections is excluded, because sending them is the purpose of the command.
     pub fn risks_to_accept(&self) -> Vec<String> {
         let risks = self.repairs.iter().flat_map(|repair| {
             let keyless = repair.keyless_redrives().into_iter();
@@ -113,7 +117,7 @@ impl HoldPlan {
         risks.filter(|risk| !is_about_rejections(risk)).collect()
     }
 
-    /// The warnings about the final rejections that the plan sends, which [`Self::risks`] has too.
+    /// Returns the warnings about finally rejected messages that the plan sends. [`Self::risks`] includes these too.
     pub fn rejection_warnings(&self) -> Vec<String> {
         let risks = self.repairs.iter().flat_map(RepairPlan::risks);
         risks.filter(|risk| is_about_rejections(risk)).collect()
@@ -149,11 +153,11 @@ impl HoldPlan {
     }
 }
 
-/// The kind of a repair, and the destination to which it is limited.
+/// The kind of a repair, and the destination that it is limited to, if any.
 type RepairScope = (RepairKind, Option<String>);
 
-/// True if decisions about single holds cannot send an interface's messages in order of origin. For example, if 1 and 2
-/// hold their keys and 3 is parked behind 1, such decisions would send 1, 3 and 2.
+/// Returns true if resolving an interface's holds one by one cannot send the messages in order of origin. For example,
+/// if 1 and 2 hold their keys and 3 is parked behind 1, separate retries would send 1, 3, 2.
 fn needs_repair(holds: &[PlannedHold]) -> bool {
     let keys = || holds.iter().filter(|hold| hold.generation > 0);
     holds.iter().any(|hold| hold.redriven)
@@ -192,7 +196,7 @@ async fn run_repair(admin: &Admin, repair: &mut RepairPlan) -> Repaired {
     results.collect()
 }
 
-/// Dismisses final rejections of one interface.
+/// Dismisses the final rejections in `holds`, which must all belong to one interface.
 async fn dismiss(admin: &Admin, holds: &[PlannedHold]) -> Result<(), CallError> {
     let first = &holds[0];
     let admin = admin
@@ -219,7 +223,7 @@ async fn dismiss(admin: &Admin, holds: &[PlannedHold]) -> Result<(), CallError> 
 }
 
 impl Batches {
-    /// Returns what a batch did with a message, or decides about one that none has covered.
+    /// Returns the result for a hold that a batch has covered, and otherwise resolves the hold with an individual call.
     pub(super) async fn decide(
         &self,
         admin: &Admin,
@@ -245,7 +249,8 @@ impl Batches {
                 )))
             });
         }
-        // The repair ends a destination's hold if it moves the refused message behind a dead letter of the same key.
+        // Check that the destination is still held: the repair ends the hold if it moves the refused message behind a
+        // dead letter with the same key.
         let interface = admin.get_interface(&hold.interface).await?;
         let mut destinations = interface.destinations.iter();
         if destinations.any(|state| state.name == hold.destination && state.held) {

@@ -1,4 +1,4 @@
-//! One decision about many holds: first a plan that records their turns and generations, then its execution.
+//! Applies one decision to many holds. A plan first records each hold's turn or generation, and is then executed.
 
 use ordo_client::proto::{Decision, Held, ProblemKind, ResolveKeyRequest, ResolveMessageRequest};
 use ordo_client::{Admin, CallError};
@@ -12,9 +12,10 @@ use crate::resend::{RepairPlan, Selected};
 use crate::resume::PlanError;
 use crate::{calls, instance, unless_zero};
 
-/// Calls in flight. For each key, the leader searches the holds of its interface.
+/// Maximum number of calls in flight. Resolving a key is costly, because the leader searches all holds of the
+/// interface.
 pub(super) const CALLS_MAX: usize = 64;
-/// Most failures that an outcome names.
+/// Maximum number of failures that an outcome lists.
 const FAILURES_MAX: usize = 100;
 
 const DISMISSAL_EFFECTS: [&str; 3] = [
@@ -130,7 +131,7 @@ pub struct HoldFailure {
 }
 
 impl HoldAction {
-    /// Its name in commands and in JSON.
+    /// Returns the action's name as used in commands and in JSON.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Retry => "retry",
@@ -149,7 +150,8 @@ impl HoldAction {
 }
 
 impl HoldSelection {
-    /// Reads the holds for a plan, without their keys. It fails if there are none, and changes nothing.
+    /// Reads the selected holds to which `action` applies, without their keys. Fails if there are none. Changes
+    /// nothing.
     pub async fn decidable(&self, admin: &Admin, action: HoldAction) -> Result<Holds, PlanError> {
         let id = &self.problem_id;
         let admin = admin.clone().without_contents();
@@ -161,7 +163,8 @@ impl HoldSelection {
                 "problem {id} is about expired orders, which are finished or abandoned; see `ordo order`"
             )));
         }
-        // An outage's held messages may be valid, so the command that dismisses its rejections must not skip them.
+        // If there are final rejections, a skip only dismisses those. The outage's held messages may be valid, and must
+        // not be skipped along with them.
         if action == HoldAction::Skip && holds.held.iter().any(|held| held.is_final_rejection) {
             holds.held.retain(|held| held.is_final_rejection);
         }
@@ -193,7 +196,7 @@ impl HoldSelection {
 }
 
 impl Holds {
-    /// Leaves out the holds that have begun since the dry run that printed a plan's id.
+    /// Removes the holds that began after the dry run that produced `plan_id`.
     #[must_use]
     pub fn until_preview(mut self, plan_id: Option<&str>) -> Self {
         if let Some((_, before)) = plan_id.and_then(instance::time_range_of) {
@@ -204,12 +207,12 @@ impl Holds {
 }
 
 impl HoldPlan {
-    /// True if the plan dismisses final rejections.
+    /// Returns true if the plan dismisses final rejections.
     pub fn is_dismissal(&self) -> bool {
         self.decision == HoldAction::Skip && self.holds.iter().any(|hold| hold.final_rejection)
     }
 
-    /// What it does, to be followed by a number of its [`Self::noun`].
+    /// Returns the verb that describes the plan, to be followed by a count and [`Self::noun`].
     pub fn verb(&self) -> &'static str {
         match self.decision {
             HoldAction::Skip if self.is_dismissal() => "dismiss",
@@ -218,7 +221,8 @@ impl HoldPlan {
         }
     }
 
-    /// What the elements of `holds` are called. A bypass covers all that waits in one place of an interface.
+    /// Returns the noun for one element of `holds`. For a bypass this is "queue", because each element covers all
+    /// messages waiting at one stage or destination.
     pub fn noun(&self) -> &'static str {
         match self.decision {
             HoldAction::Skip if self.is_dismissal() => "final rejection",
@@ -228,7 +232,8 @@ impl HoldPlan {
         }
     }
 
-    /// Says if the retry of a held key passes a later message that was delivered, as after an earlier resend.
+    /// Returns the warnings of the plan's repairs. Also warns if retrying a held key would send a message after a later
+    /// one that was already delivered, as can happen after a resend.
     pub async fn risks(&self, admin: &Admin) -> Result<Vec<String>, CallError> {
         let mut failed = Vec::new();
         for hold in self
@@ -255,7 +260,8 @@ impl HoldPlan {
         Ok(risks)
     }
 
-    /// The plan for holds without plain dead letters; see [`Self::prepare`].
+    /// Builds a plan without repairs, which is enough if the holds include no plain dead letters. See [`Self::prepare`]
+    /// for the general case.
     pub fn new(holds: Holds, decision: HoldAction) -> Self {
         let by_interface = holds.held.chunk_by(|a, b| a.interface == b.interface);
         let interfaces = by_interface.count() as u64;
@@ -299,10 +305,11 @@ impl HoldPlan {
         }
     }
 
-    /// Decides about each hold that is still at its turn or generation, and calls `progress` after each. It goes on after
-    /// a refusal, and stops if the cluster does not answer.
+    /// Resolves each hold whose turn or generation is unchanged, and calls `progress` after each. Continues after a
+    /// refusal, but stops if the cluster does not respond.
     pub async fn run(&mut self, admin: &Admin, progress: &(dyn Fn() + Sync)) -> HoldOutcome {
-        // The dead letters go first, since a held destination would otherwise send later messages before them.
+        // Send the dead letters first, because a destination that is resumed would otherwise deliver later messages
+        // ahead of them.
         let batches = self.run_batches(admin).await;
         let decide = |place: usize| batches.decide(admin, &self.holds[place], self.decision);
         self.run_with(decide, progress).await
@@ -341,8 +348,9 @@ impl HoldPlan {
         outcome
     }
 
-    /// The indexes of the holds, in groups whose decisions may be in flight together. A decision about a key requeues
-    /// messages at the tail, so each group has at most one of those for an interface, and they come in order of origin.
+    /// Partitions the indexes of the holds into rounds whose calls may run concurrently. Resolving a key requeues
+    /// messages at the tail, so each round has at most one such call per interface, and the rounds follow the order of
+    /// origin.
     fn rounds(&self) -> Vec<Vec<usize>> {
         let requeues = |place: &usize| {
             let hold = &self.holds[*place];
@@ -459,7 +467,7 @@ pub(super) async fn decide(
 }
 
 impl HoldOutcome {
-    /// Counts a result. Returns true if further calls would be futile.
+    /// Records the result for one hold. Returns true if further calls would fail too.
     fn record(&mut self, hold: &PlannedHold, result: Result<(), CallError>) -> bool {
         let Err(error) = result else {
             self.resolved += 1;
@@ -484,12 +492,12 @@ impl HoldOutcome {
         is_futile
     }
 
-    /// Number of selected holds that are not known to have ended.
+    /// Returns the number of selected holds that are not known to have ended.
     pub const fn left(&self) -> u64 {
         self.selected - self.resolved
     }
 
-    /// Describes it for people.
+    /// Summarizes the outcome in a human-readable sentence.
     pub fn sentence(&self) -> String {
         let done = match self.decision {
             HoldAction::Retry => "retried",

@@ -1,4 +1,5 @@
-//! Resends and reprocesses on a cluster below feature level 6, whose calls judge single sequences and take no id.
+//! The fallback for resending and reprocessing below feature level 6, where the calls consider each sequence in
+//! isolation and take no repair id.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +16,11 @@ use crate::refused;
 
 pub(super) const WARNING: &str = "The cluster is below feature level 6: earlier repairs and decisions are not considered, \
                                   and running this twice sends twice.";
-/// Messages that are read at once.
+/// Maximum number of messages to read concurrently.
 const READ_AT_ONCE: usize = 16;
 
-/// In the response, each destination's `origins` are all the sequences for its call.
+/// Emulates the leader's dry run of a repair on the client. In the response, each destination's `origins` holds all the
+/// sequences to pass to the resend or reprocess call.
 pub(super) async fn plan(
     admin: &Admin,
     mut request: RepairMessagesRequest,
@@ -69,7 +71,8 @@ pub(super) async fn plan(
     Ok(response)
 }
 
-/// A destination gets the last selected sequence of each origin that it has accepted unedited.
+/// Adds to `response` the sequences to resend to each destination: for each origin, the latest selected sequence that
+/// the destination accepted without an edit.
 async fn add_resends(
     admin: &Admin,
     request: &RepairMessagesRequest,
@@ -108,7 +111,7 @@ async fn add_resends(
     Ok(())
 }
 
-/// Makes the calls of a plan, and adds their results to it.
+/// Executes a plan through the plain resend or reprocess calls, and records their results in `plan`.
 pub(super) async fn execute(
     admin: &Admin,
     request: &RepairMessagesRequest,
@@ -146,7 +149,7 @@ pub(super) async fn execute(
                 destination: destination.name.clone(),
                 ..Default::default()
             };
-            // Nodes before version 0.4 take only a range.
+            // Send a single sequence as a range, because nodes before version 0.4 accept only ranges.
             match destination.origins[..] {
                 [only] => (call.from_sequence, call.through_sequence) = (only, only),
                 _ => call.sequences.clone_from(&destination.origins),

@@ -1,4 +1,4 @@
-//! Stores the plan of a repair on its interfaces, and executes it on each.
+//! Executes a repair plan: stores it on all of its interfaces, then runs it on each.
 
 use ordo_client::proto::{RepairMessagesRequest, RepairMessagesResponse};
 use ordo_client::{Admin, CallError, Reason};
@@ -8,15 +8,15 @@ use super::{INTERFACES_AT_ONCE, Part, RepairPlan, before_level_6};
 use crate::calls::{self, is_futile};
 use crate::refused;
 
-/// Calls that the repair of one interface may take.
+/// Maximum number of calls for completing the repair of one interface.
 const CALLS_MAX: usize = 1_000;
 
 impl RepairPlan {
-    /// Repairs the interfaces, and returns the first error. A refusal does not stop the others. `goes_on` is called after
-    /// each interface; once it has returned false, no other one is begun.
+    /// Executes the repair on each interface, and returns the first error. A refusal does not stop the other
+    /// interfaces. `goes_on` is called after each interface; once it returns false, no further interface is started.
     ///
-    /// With `as_previewed`, an interface whose messages have changed since the plan is refused. In a repair of several
-    /// interfaces its part stays stored, so that the status shows it.
+    /// With `as_previewed`, an interface is refused if its messages have changed since planning. In a repair of several
+    /// interfaces, the refused part remains stored, so that the status reports it.
     pub async fn execute(
         &mut self,
         admin: &Admin,
@@ -72,7 +72,8 @@ impl RepairPlan {
     }
 }
 
-/// Stores a repair on all its interfaces. The first is marked until the last has it, so no one takes a part for the whole.
+/// Stores a repair on all of its interfaces. The first interface is marked as partly stored until all others are done,
+/// so that an interrupted store is not mistaken for a complete repair.
 async fn store(admin: &Admin, parts: &[&mut Part]) -> Result<(), CallError> {
     let Some(first) = parts.first() else {
         return Ok(());
@@ -99,7 +100,8 @@ impl Part {
         self.pinned(admin).repair_messages(request).await.map(drop)
     }
 
-    /// Returns the response with what is known to be appended, also after an error.
+    /// Runs the repair on this interface. Even after an error, the returned response records the copies that are known
+    /// to be appended.
     async fn run(
         &self,
         admin: &Admin,
@@ -123,7 +125,8 @@ impl Part {
         for _ in 0..CALLS_MAX {
             let next = admin.repair_messages(self.request.clone()).await?;
             if next.was_known || self.request.finish {
-                // Its other counts are only about the rest.
+                // Take only the progress from a continued repair's response, because its other counts cover only the
+                // remaining work.
                 response.is_finished = next.is_finished;
                 response.appended = response.appended.max(next.appended);
                 for planned in &mut response.destinations {

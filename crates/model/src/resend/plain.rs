@@ -1,4 +1,5 @@
-//! The warnings for `ResendMessages`, the call without an id, which sends only what its destination has accepted.
+//! Warnings for a plain resend (`ResendMessages`), which takes no repair id and sends only messages that the
+//! destination has accepted.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +10,18 @@ use ordo_wire::units::counted;
 use super::sentences::named;
 use super::{Repair, RepairPlan, Selected};
 
-/// What a plain resend is about to do.
+/// A preview of a plain resend, from which warnings are derived.
 #[derive(Debug)]
 pub struct PlainResend {
-    /// The plan for the sequences that are not finally rejected. It is only good for warnings.
+    /// The plan for the sequences that are not finally rejected. Use it only for warnings; do not execute it.
     pub plan: RepairPlan,
-    /// Names the finally rejected sequences, which the call leaves out; `None` if there are none.
+    /// A sentence that names the finally rejected sequences, which the resend omits; `None` if there are none.
     pub left_out: Option<String>,
 }
 
 impl PlainResend {
-    /// Plans until no finally rejected sequence is left, because a response names only the first 1,000.
+    /// Previews a plain resend. It replans without the finally rejected sequences until none remain, because each
+    /// response lists only the first 1,000.
     pub async fn of(
         admin: &Admin,
         interface: &str,

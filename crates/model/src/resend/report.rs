@@ -1,4 +1,4 @@
-//! What the plan of a repair says to programs, before and after its execution.
+//! The machine-readable report of a repair plan, before or after execution.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ pub struct Finding {
 
 pub(super) type Findings = fn(&RepairMessagesResponse) -> &[RepairFinding];
 
-/// The lists of a response: their names for programs, and how their sentences begin.
+/// The three lists of findings in a repair response, as `(name in JSON, start of the sentence, accessor)`.
 pub(super) const EFFECTS: [(&str, &str, Findings); 3] = [
     ("left_out", "Left out, because", |response| {
         &response.left_out
@@ -109,7 +109,7 @@ pub(super) const EFFECTS: [(&str, &str, Findings); 3] = [
     ("outdated", "Sent although", |response| &response.outdated),
 ];
 
-/// Says why messages are left out or outdated.
+/// Returns a clause that explains why a repair leaves messages out or considers them outdated.
 pub const fn reason_text(reason: RepairReason) -> &'static str {
     match reason {
         RepairReason::Unspecified => "they are undelivered, canceled, edited, or older copies",
@@ -155,7 +155,7 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
 }
 
 impl RepairPlan {
-    /// The plan as data.
+    /// Builds the machine-readable report of the plan.
     pub fn report(&self) -> Report {
         let mut left_out = BTreeMap::new();
         let mut findings = Vec::new();
@@ -193,7 +193,7 @@ impl RepairPlan {
         }
     }
 
-    /// Number of selected messages that are left out for such a reason.
+    /// Returns the number of selected messages that are left out for a reason that satisfies `is_meant`.
     pub fn left_out(&self, is_meant: impl Fn(RepairReason) -> bool) -> u64 {
         let findings = self.parts.iter().flat_map(|part| &part.response.left_out);
         findings
@@ -261,7 +261,7 @@ impl Part {
 }
 
 impl Step {
-    /// Formats as `3 messages of LAB for lis`, followed by the first new sequence once there is one.
+    /// Formats the step as `3 messages of LAB for lis`, followed by the first new sequence once that is known.
     pub fn sentence(&self) -> String {
         let text = format!(
             "{} of {} for {}",

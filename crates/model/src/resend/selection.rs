@@ -1,4 +1,4 @@
-//! Finds the sequences that a repair is about.
+//! Finds the sequences that a repair applies to.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use super::{MESSAGES_MAX, Selected};
 use crate::browse::{Filter, Listing, Paging};
 use crate::{dead_letters, instance, refused};
 
-/// Dead letters in one call of their list.
+/// Page size for listing dead letters.
 const LISTED_AT_ONCE: u32 = 1_000;
-/// Calls that look for messages which a time range misses.
+/// Maximum number of calls to spend searching for messages that a time range misses.
 const MISSED_CALLS_MAX: usize = 10;
 
-/// What a filter has matched.
+/// The messages that a filter matched, grouped by interface, with their time range and the search's notes.
 #[derive(Default)]
 pub(super) struct Matches {
     pub(super) by_interface: BTreeMap<String, Selected>,
@@ -92,7 +92,7 @@ pub(super) async fn interfaces_of(
     }
 }
 
-/// Some of the interfaces that a filter covers, without sequences.
+/// Returns an empty selection for each interface that `filter` covers and `is_wanted` accepts.
 pub(super) async fn in_scope(
     admin: &Admin,
     filter: &Filter,
@@ -107,7 +107,7 @@ pub(super) async fn in_scope(
 }
 
 impl Selected {
-    /// Sequences of an interface that was read.
+    /// Selects `sequences` on the current instance of `interface`.
     pub fn of(interface: &ordo_client::proto::Interface, sequences: Vec<u64>) -> Self {
         Self {
             interface: interface.name.clone(),
@@ -117,7 +117,7 @@ impl Selected {
         }
     }
 
-    /// One dead letter. The destination is empty for that of a stage.
+    /// Selects one dead letter. `destination` is empty for a failure in a stage.
     pub fn dead_letter(interface: &str, instance: &str, sequence: u64, destination: &str) -> Self {
         Self {
             interface: interface.to_owned(),
@@ -127,7 +127,8 @@ impl Selected {
         }
     }
 
-    /// Adds dead letters to a list that is in order of interfaces.
+    /// Appends this selection to `list`, which is ordered by interface, merging it into the last entry if that has the
+    /// same interface.
     pub fn add_to(self, list: &mut Vec<Self>) {
         match list.last_mut() {
             Some(last) if last.interface == self.interface => {
@@ -138,8 +139,8 @@ impl Selected {
         }
     }
 
-    /// The dead letters of a selection that are neither parked nor being redriven. Fails if they are more than
-    /// [`MESSAGES_MAX`].
+    /// Fetches the selected dead letters that are neither parked nor already being redriven. Fails if there are more
+    /// than [`MESSAGES_MAX`].
     pub async fn dead_letters(
         admin: &Admin,
         selection: &dead_letters::Selection,
@@ -148,7 +149,7 @@ impl Selected {
     }
 }
 
-/// Like [`Selected::dead_letters`], and also returns when the last of them failed.
+/// Like [`Selected::dead_letters`], but also returns the time of the latest failure.
 pub(super) async fn dead_letters(
     admin: &Admin,
     selection: &dead_letters::Selection,
@@ -193,7 +194,8 @@ pub(super) async fn dead_letters(
     Err(refused(Failure::field("filter", text)))
 }
 
-/// Warns if a range by acceptance leaves out earlier messages that were processed or delivered in it.
+/// Returns a warning if the filter's range of acceptance times misses messages that were accepted earlier but processed
+/// or delivered after the range began.
 pub(super) async fn missed(
     admin: &Admin,
     filter: &Filter,
@@ -243,7 +245,8 @@ pub(super) async fn missed(
     }))
 }
 
-/// Each list of keys would leave an audit row.
+/// Returns a client that does not request message contents unless the filter needs them, because each response with
+/// keys writes an audit row.
 fn reader_for(admin: &Admin, filter: &Filter) -> Admin {
     if filter.has_contents() {
         admin.clone()

@@ -1,4 +1,5 @@
-//! What the plan of a repair says to people. Effects are what any repair does; only what is unusual is a warning.
+//! Human-readable descriptions of a repair plan. *Effects* are the normal consequences of a repair; *warnings* are
+//! reserved for the unusual.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use super::report::{EFFECTS, Findings, reason_text};
 use super::{RepairPlan, before_level_6};
 use crate::ORDER_UNKNOWN;
 
-/// Messages that one sentence names.
+/// Maximum number of messages that one sentence names.
 pub(super) const NAMED_MAX: usize = 5;
 
-/// Formats the first of so many messages as ` (LAB #2, LAB #5 and others)`; empty if none is known.
+/// Formats the first few of `count` messages as ` (LAB #2, LAB #5 and others)`; empty if `messages` is empty.
 pub(super) fn named<'a>(messages: impl Iterator<Item = (&'a str, u64)>, count: u64) -> String {
     let first = messages
         .take(NAMED_MAX)
@@ -25,14 +26,15 @@ pub(super) fn named<'a>(messages: impl Iterator<Item = (&'a str, u64)>, count: u
     }
 }
 
-/// A count of later messages at a destination, and their sequences.
+/// Extracts one category of later messages from a destination's plan, as `(count, first sequences)`.
 type Later = fn(&DestinationRepair) -> (u64, &[u64]);
 
 const OUT_OF_ORDER: Later = |counts| (counts.out_of_order, &counts.out_of_order_sequences);
 const MOVED: Later = |counts| (counts.moved, &counts.moved_sequences);
 
 impl RepairPlan {
-    /// Says what is left out or outdated, and what the search could not examine.
+    /// Returns sentences about the messages that are left out or outdated, and about those that the search could not
+    /// examine.
     pub fn findings(&self) -> Vec<String> {
         [self.findings_with(|_| true), self.notes.clone()].concat()
     }
@@ -44,7 +46,8 @@ impl RepairPlan {
             .collect()
     }
 
-    /// Says what is sent although it is outdated, and what could not be examined.
+    /// Returns sentences about the outdated messages that are sent anyway, and about messages that could not be
+    /// examined.
     pub fn outdated(&self) -> Vec<String> {
         self.outdated_with(|_| true)
     }
@@ -92,7 +95,7 @@ impl RepairPlan {
             .collect()
     }
 
-    /// Each destination's part of each interface that has no error.
+    /// Returns `(interface name, destination's plan)` for every destination of every interface that has no error.
     fn destinations(&self) -> impl Iterator<Item = (&str, &DestinationRepair)> {
         let parts = self.parts.iter().filter(|part| part.error.is_empty());
         parts.flat_map(|part| {
@@ -101,7 +104,7 @@ impl RepairPlan {
         })
     }
 
-    /// A sentence for each destination's name that has a count.
+    /// Sums `count` across interfaces by destination name, and formats a `sentence` for each nonzero sum.
     fn by_destination(
         &self,
         count: impl Fn(&DestinationRepair) -> u64,
@@ -117,7 +120,8 @@ impl RepairPlan {
             .collect()
     }
 
-    /// The same for a warning about order, whose sentence also gets the names of the first later messages.
+    /// Formats one warning about message order per destination. `sentence` receives the destination's name, the number
+    /// of later messages that `later` selects, and a list of the first few.
     fn about_later(&self, later: Later, sentence: fn(&str, u64, &str) -> String) -> Vec<String> {
         self.by_destination(
             |counts| later(counts).0,
@@ -136,7 +140,7 @@ impl RepairPlan {
         )
     }
 
-    /// The sum of a count over all interfaces and destinations.
+    /// Sums `count` over all interfaces and destinations.
     pub fn total(&self, count: fn(&DestinationRepair) -> u64) -> u64 {
         self.parts
             .iter()
@@ -145,7 +149,7 @@ impl RepairPlan {
             .sum()
     }
 
-    /// Number of the messages that it sends and that have no key.
+    /// Returns the number of messages to be sent that have no key.
     pub fn without_key(&self) -> u64 {
         self.parts
             .iter()
@@ -153,7 +157,7 @@ impl RepairPlan {
             .sum()
     }
 
-    /// Says what the receivers get.
+    /// Returns sentences that describe what the receivers will get.
     pub fn effects(&self) -> Vec<String> {
         let mut effects = [
             self.by_destination(
@@ -248,8 +252,9 @@ impl RepairPlan {
         effects
     }
 
-    /// Warns of redriven messages that have no key, so that Ordo cannot tell which later messages belong behind them.
-    /// Repeating all would double every later message of the interface.
+    /// Returns a warning if any redriven messages have no key, so that Ordo cannot tell which later messages should
+    /// follow them. A redrive repeats nothing in that case, because the alternative would duplicate every later message
+    /// of the interface.
     pub fn keyless_redrives(&self) -> Option<String> {
         (self.repair.kind == RepairKind::Redrive && self.without_key() > 0).then(|| {
             format!(
@@ -275,7 +280,8 @@ impl RepairPlan {
         sentences
     }
 
-    /// Says, of a plain redrive's dead letters, what a sender's correction would pass if they were discarded instead.
+    /// Returns warnings for the case that these dead letters are discarded instead of redriven: a corrected message
+    /// from the sender would arrive after later messages with the same key.
     pub fn risks_of_corrections(&self) -> Vec<String> {
         let sentence = |name: &str, count, which: &str| {
             format!(
@@ -290,7 +296,8 @@ impl RepairPlan {
             .collect()
     }
 
-    /// Warns that messages without a key make it repeat what may be about other patients.
+    /// Returns warnings if a selected message has no key, in which case the repair repeats all later messages,
+    /// including those about other patients.
     pub(crate) fn keyless_repeats(&self) -> Vec<String> {
         if self.without_key() == 0 || self.repair.kind == RepairKind::Redrive {
             return Vec::new();
@@ -304,7 +311,8 @@ impl RepairPlan {
         })
     }
 
-    /// The warnings that it passes a later message, undoes a decision or sends a replaced version. Someone has to agree.
+    /// Returns the warnings that an operator must accept: the repair breaks the order within a key, undoes a decision,
+    /// or sends a replaced version.
     pub fn risks(&self) -> Vec<String> {
         [
             self.disorder(),
@@ -313,7 +321,8 @@ impl RepairPlan {
         .concat()
     }
 
-    /// The same for a call that sends these messages without moving the later ones that still wait.
+    /// Returns the risks of the plan for a plain call, which, unlike a repair, does not move later undelivered messages
+    /// behind the copies.
     pub fn risks_without_moves(&self) -> Vec<String> {
         let mut passed = self.about_later(MOVED, |name, count, which| {
             format!(
@@ -335,7 +344,7 @@ impl RepairPlan {
         [passed, self.risks()].concat()
     }
 
-    /// Says all that is unusual.
+    /// Returns all warnings about the plan, that is, everything beyond the normal effects of a repair.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = [
             self.by_destination(

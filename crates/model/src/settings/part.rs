@@ -1,4 +1,4 @@
-//! The settings of stages and destinations, for the command line and for files.
+//! Parsing and formatting of stage and destination settings, for the command line and for declaration files.
 
 use ordo_client::proto::{DestinationConfig, OnReject, StageConfig};
 use ordo_format::values::{self, on_failure_text, span_text};
@@ -7,18 +7,18 @@ use ordo_wire::units;
 use super::set_chained;
 use super::value::boolean;
 
-/// The value that gives a setting its default again.
+/// The value that resets a setting to its default.
 const DEFAULT: &str = "default";
 
-/// A stage or a destination.
+/// The configuration of a stage or a destination, with its settings accessible as text.
 pub trait Part: Clone + Default {
-    /// Its noun.
+    /// The word for this kind of part in keys and error messages: `stage` or `destination`.
     const KIND: &'static str;
-    /// Creates one with default settings.
+    /// Creates a stage or destination with this name and default settings.
     fn named(name: String) -> Self;
-    /// Its name.
+    /// Returns the name of the stage or destination.
     fn name(&self) -> &str;
-    /// Its settings with their values, as [`Part::set`] reads them.
+    /// Returns all settings as `(key, text)` pairs that [`Part::set`] accepts.
     fn settings(&self) -> Vec<(&'static str, String)>;
     /// Changes one setting.
     ///
@@ -132,7 +132,7 @@ impl Part for DestinationConfig {
     }
 }
 
-/// The text form of `on_reject`.
+/// Formats an `on_reject` setting as `fail` or `final`.
 pub const fn on_reject_text(on_reject: OnReject) -> &'static str {
     match on_reject {
         OnReject::Unspecified | OnReject::Fail => "fail",
@@ -140,7 +140,8 @@ pub const fn on_reject_text(on_reject: OnReject) -> &'static str {
     }
 }
 
-/// Sets the field `on_reject` of a stage or a destination. An unchanged field stays equal to the one that a node sent.
+/// Sets the `on_reject` field of a stage or destination. The field is written only on a change, so that an unchanged
+/// configuration still equals the node's.
 ///
 /// # Errors
 /// If the value is invalid.
@@ -161,7 +162,7 @@ pub fn set_on_reject(field: &mut Option<i32>, value: &str) -> Result<(), String>
     Ok(())
 }
 
-/// A node reads 0 as the default.
+/// Parses a number of at least `least`. The word `default` yields 0, which a node replaces with the default.
 fn number(key: &str, value: &str, least: u32) -> Result<u32, String> {
     match value.parse() {
         Ok(number) if number >= least => Ok(number),
@@ -173,7 +174,7 @@ fn number(key: &str, value: &str, least: u32) -> Result<u32, String> {
     }
 }
 
-/// Parses a number of milliseconds, or a time span with its unit.
+/// Parses a bare number of milliseconds, or a duration with a unit.
 fn milliseconds<T: TryFrom<u64> + Default>(
     key: &str,
     value: &str,

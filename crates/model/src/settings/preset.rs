@@ -1,12 +1,12 @@
-//! How the safe preset combines with the other settings of a command, a request or a file.
+//! Combines the safe preset with the explicit settings of a command, request or file.
 
 use ordo_client::proto::InterfaceConfig;
 use ordo_wire::mask::{Settings, same_name};
 
 use super::{id_hours, keep_records_for_payloads, set_id_hours};
 
-/// Applies the preset to a configuration that already has the settings which were given with it. `given` has their fields.
-/// A destination's policy counts as given if it is present, because a node sends none for `skip`.
+/// Applies the safe preset to `config` without overriding the explicit settings, whose protocol field names are in
+/// `given`. A destination's failure policy counts as explicit if it is present, because a node omits the policy `skip`.
 pub fn make_safe(config: &mut InterfaceConfig, given: &[&str]) {
     let mut safe = config.clone().safe();
     for field in given.iter().filter(|field| **field != "destinations") {
@@ -23,8 +23,8 @@ pub fn make_safe(config: &mut InterfaceConfig, given: &[&str]) {
     *config = safe;
 }
 
-/// Gives new destinations `hold key` unless they name a policy, if the interface was safe `before`: it had the breaker,
-/// and none of its destinations skipped.
+/// Sets the policy `hold key` on new destinations that have no explicit policy, if the interface was safe `before`: it
+/// had a circuit breaker, and no destination skipped failed messages.
 pub fn keep_safe(config: &mut InterfaceConfig, before: &InterfaceConfig) {
     let mut destinations = before.destinations.iter();
     if before.breaker_failures() > 0
@@ -34,7 +34,8 @@ pub fn keep_safe(config: &mut InterfaceConfig, before: &InterfaceConfig) {
     }
 }
 
-/// Takes from the `current` configuration what the preset must not weaken, unless a file has `given` it.
+/// Copies from `current` the settings that the preset must not weaken, except those that the file sets explicitly
+/// (`given`).
 pub(crate) fn inherit(config: &mut InterfaceConfig, current: &InterfaceConfig, given: &[&str]) {
     for field in [
         "breaker_failures",
@@ -49,7 +50,7 @@ pub(crate) fn inherit(config: &mut InterfaceConfig, current: &InterfaceConfig, g
     if !given.contains(&"keep_id_hours") {
         set_id_hours(config, id_hours(current));
     }
-    // Key holds would take the place of a policy that the file gives.
+    // Do not inherit `hold_key` if the file sets `on_failure`, because key holds would override that policy.
     if !given.contains(&"hold_key") && !given.contains(&"on_failure") {
         config.hold_key = current.hold_key;
     }

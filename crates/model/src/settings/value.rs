@@ -1,4 +1,4 @@
-//! Values as people and spreadsheets write them. What could be read in two ways is an error.
+//! Parses setting values as people and spreadsheets write them. An ambiguous value is an error.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use ordo_wire::units;
 
 use super::{HOUR_MS, Part, identifier, literals};
 
-/// Spreadsheets round numbers from here on when they write them with an exponent.
+/// Numbers in exponent notation must be below this value, because spreadsheets round larger ones.
 const EXACT_EXPONENT_MAX: f64 = 1e11;
 
-/// Reads a whole number of at least `least`.
+/// Parses a whole number of at least `least`.
 pub(crate) fn count<T: TryFrom<u64>>(text: &str, least: u64) -> Result<T, String> {
     match digits(text)?.parse() {
         Ok(number) => bounded(text, number, least),
@@ -18,13 +18,13 @@ pub(crate) fn count<T: TryFrom<u64>>(text: &str, least: u64) -> Result<T, String
     }
 }
 
-/// Reads a number of bytes, or a size with its unit.
+/// Parses a bare number of bytes, or a size with a unit.
 pub(super) fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let bytes = units::size(&digits(text)?).map_err(|error| error.to_string())?;
     bounded(text, bytes, 1)
 }
 
-/// Formats a size exactly.
+/// Formats a size in the largest binary unit that needs no rounding.
 pub(super) fn size_text(bytes: u64) -> String {
     let mut units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].into_iter();
     match units.find(|(_, unit)| bytes.is_multiple_of(*unit)) {
@@ -33,7 +33,7 @@ pub(super) fn size_text(bytes: u64) -> String {
     }
 }
 
-/// Reads a duration. A number without a unit counts in `unit_ms`, and is an error without that.
+/// Parses a duration into milliseconds. A bare number is multiplied by `unit_ms`, and is an error if that is `None`.
 pub(super) fn milliseconds(text: &str, unit_ms: Option<u64>) -> Result<u64, String> {
     let text = digits(text)?;
     let duration = match unit_ms {
@@ -44,7 +44,7 @@ pub(super) fn milliseconds(text: &str, unit_ms: Option<u64>) -> Result<u64, Stri
     Ok(u64::try_from(ms).unwrap_or(u64::MAX))
 }
 
-/// Reads a duration of at least `least` whole hours.
+/// Parses a duration that must be a whole number of hours, and at least `least` hours.
 pub(super) fn hours(text: &str, unit_ms: Option<u64>, least: u64) -> Result<u32, String> {
     match milliseconds(text, unit_ms)? {
         ms if ms.is_multiple_of(HOUR_MS) => bounded(text, ms / HOUR_MS, least),
@@ -62,7 +62,8 @@ pub(crate) fn boolean(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Spreadsheets capitalize words. A single letter stays as it is, because the unit `M` is not `m`.
+/// Lowercases alphabetic words, which spreadsheets tend to capitalize. Single letters are left alone, because the unit
+/// `M` is not the same as `m`.
 pub(super) fn lowercase_words(text: &str) -> String {
     let words = text.split_whitespace().map(|word| {
         if word.len() > 1 && word.chars().all(char::is_alphabetic) {
@@ -74,7 +75,7 @@ pub(super) fn lowercase_words(text: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Reads names that are separated by commas, semicolons or spaces, or a JSON array of any names.
+/// Parses names separated by commas, semicolons or spaces, or a JSON array, which can hold arbitrary names.
 pub(super) fn names(text: &str) -> Result<Vec<String>, String> {
     if text.starts_with('[') {
         return serde_json::from_str(text)
@@ -90,18 +91,18 @@ pub(super) fn names(text: &str) -> Result<Vec<String>, String> {
         .collect())
 }
 
-/// Formats names as [`names`] reads them.
+/// Formats a list of names in a form that [`names`] can parse.
 pub(super) fn names_text(names: &[String]) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._/-".contains(c);
     if names.iter().all(|name| name.chars().all(is_plain)) {
         names.join("; ")
     } else {
-        // A spreadsheet that splits at semicolons could find a formula behind one.
+        // Escape semicolons: a spreadsheet that splits cells at them could treat the following text as a formula.
         literals(names).replace(';', "\\u003b")
     }
 }
 
-/// Reads stages or destinations: names, each followed by its settings, as in `check,max_attempts=5; route`.
+/// Parses a list of stages or destinations, each a name followed by its settings, as in `check,max_attempts=5; route`.
 pub(super) fn parts<T: Part>(text: &str) -> Result<Vec<T>, String> {
     let mut parts: Vec<T> = Vec::new();
     for group in text.split([';', '\n']) {
@@ -145,7 +146,7 @@ pub(super) fn parts<T: Part>(text: &str) -> Result<Vec<T>, String> {
     Ok(parts)
 }
 
-/// Formats stages or destinations as [`parts`] reads them.
+/// Formats stages or destinations in a form that [`parts`] can parse.
 pub(super) fn parts_text<T: Part>(
     parts: &[T],
     settings: fn(&T) -> Vec<(&'static str, String)>,
@@ -171,7 +172,8 @@ fn bounded<T: TryFrom<u64>>(text: &str, number: u64, least: u64) -> Result<T, St
     T::try_from(number).map_err(|_| format!("{text:?} is too large; allowed: at most {}", u32::MAX))
 }
 
-/// Turns a spreadsheet's forms of a whole number, `1000.0` and `1E+03`, into digits. Other text stays as it is.
+/// Converts a spreadsheet's notations for a whole number, such as `1000.0` and `1E+03`, to plain digits. Ambiguous
+/// numbers are an error, and other text is returned unchanged.
 fn digits(text: &str) -> Result<String, String> {
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_numeric = |c: char| c.is_ascii_digit() || ".,'eE+".contains(c) || c.is_whitespace();

@@ -1,10 +1,12 @@
-//! The commands for the problem of a dependency: for its waiting messages, its casualties and its final rejections.
+//! The commands that are suggested for an outage of a dependency. They cover the waiting, failed and finally rejected
+//! messages.
 
 use super::{Commands, REPEATING, Remedy};
 use crate::holds::HoldAction;
 
 impl Commands<'_> {
-    /// The list comes first, because no decision is right before someone knows the cause.
+    /// Suggests commands for an outage. The command that lists the messages comes first, because the operator must know
+    /// the cause before deciding.
     pub(super) fn of_outage(&self) -> Vec<Remedy> {
         let mut selection = self.selection();
         if selection.interface.starts_with('-') {
