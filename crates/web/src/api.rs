@@ -1,9 +1,11 @@
 //! The HTTP API under `/api/v1`.
 //!
-//! An interface is named in the query or the body, never in the path: names contain `/`, and may be `..`, which clients
-//! and proxies rewrite. Keys and search texts are accepted only in bodies, because URLs end up in logs.
+//! A request names its interface in the query string or the body, never in the path, because interface names contain
+//! `/` and may be `..`, which clients and proxies rewrite. Message keys and search texts are accepted only in bodies,
+//! because URLs end up in logs.
 
-/// Declares the words that a request may use for the values of a protocol enum.
+/// Declares an API enum that mirrors the listed variants of a protobuf enum, so that requests can name them in snake
+/// case. The API enum converts to the protobuf enum's number.
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident for $wire:ty { $($variant:ident),+ $(,)? }) => {
         $(#[$doc])*
@@ -57,10 +59,10 @@ use utoipa_axum::router::OpenApiRouter;
 use crate::app::App;
 use crate::problem::Problem;
 
-/// The response of a call.
+/// The result of an API handler: a JSON body, or an RFC 9457 error.
 type Answer<T> = Result<extract::Json<T>, Problem>;
 
-/// The OpenAPI document of the HTTP API, as JSON.
+/// Returns the OpenAPI document of the HTTP API, as JSON.
 #[must_use]
 pub fn openapi() -> String {
     document::complete(&operations().into_openapi())

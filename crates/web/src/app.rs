@@ -11,20 +11,21 @@ use crate::config::Config;
 use crate::login::Provider;
 use crate::session::Sessions;
 
-/// The state of the router. Cheap to clone.
+/// The state that the router passes to every handler. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct App(Arc<Shared>);
 
 pub(crate) struct Shared {
     pub(crate) config: Config,
-    /// Where browsers reach the server: `public_url`, or else the bound address. Its path is `/`.
+    /// The URL at which browsers reach the server: `public_url`, or else the bound address. The path is always `/`.
     pub(crate) url: Url,
-    /// Private, so that no call is made as the server itself.
+    /// The cluster client without a token. The field is private, so that no handler can call the cluster as the server
+    /// itself.
     cluster: Cluster,
     pub(crate) sessions: Sessions,
-    /// The identity provider of `[oidc]`.
+    /// The OpenID Connect provider, if the configuration has an `[oidc]` table.
     pub(crate) provider: Option<Arc<Provider>>,
-    /// Cancelled when the server stops. Streams and background tasks end then.
+    /// Cancelled when the server stops, which ends event streams and background tasks.
     pub(crate) closing: CancellationToken,
 }
 
@@ -45,12 +46,12 @@ impl App {
         }))
     }
 
-    /// The cluster, for calls with a caller's token.
+    /// Returns a cluster client that authenticates with a caller's token.
     pub(crate) fn cluster_as(&self, token: Secret) -> Cluster {
         self.cluster.with_token(token)
     }
 
-    /// The cluster, for a caller without a token. `None` if the configuration allows no such calls.
+    /// Returns a cluster client for a caller without a token, or `None` if the configuration forbids anonymous calls.
     pub(crate) fn anonymous_cluster(&self) -> Option<Cluster> {
         self.config.allows_anonymous().then(|| self.cluster.clone())
     }
@@ -66,7 +67,7 @@ impl Deref for App {
 
 #[cfg(test)]
 impl App {
-    /// A state for tests. It connects to the cluster on first use.
+    /// Creates the state for a test. The cluster client connects on first use.
     pub(crate) fn for_test(config: Config) -> Self {
         let cluster = config.connect().expect("the addresses are valid");
         let url = config.url(config.listen);

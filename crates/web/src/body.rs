@@ -1,4 +1,4 @@
-//! Reads the body of a request, within limits of size and time.
+//! Reads request bodies, with limits on their size, their total memory and the time they take to arrive.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -12,15 +12,17 @@ use tokio::time::timeout;
 
 use crate::problem::Problem;
 
-/// Time within which a whole body must arrive.
+/// Timeout for receiving a whole request body.
 const BODY_WITHIN: Duration = Duration::from_secs(30);
-/// Bytes of each body that do not count against [`BUDGET`], so that large uploads cannot lock out forms and small calls.
+/// The first bytes of each body are exempt from [`BUDGET`], up to this many, so that large uploads cannot lock out
+/// forms and small calls.
 const FREE_BYTES: usize = 64 << 10;
 
-/// Memory for all bodies together. They are read before the cluster has checked the caller.
+/// The memory budget of all request bodies together, with one permit per byte. Bodies are read before the cluster has
+/// authenticated the caller, so their memory must be bounded here.
 static BUDGET: Semaphore = Semaphore::const_new(256 << 20);
 
-/// A body, and its part of the budget.
+/// A buffered request body, with the permits that the body holds from the memory budget.
 #[derive(Default)]
 struct Buffer {
     bytes: Vec<u8>,
@@ -50,7 +52,8 @@ impl AsRef<[u8]> for Buffer {
     }
 }
 
-/// Reads a body of at most `bytes_max` bytes. It counts against the budget until the result is dropped.
+/// Reads a body of at most `bytes_max` bytes. The body counts against the shared memory budget until the returned bytes
+/// are dropped.
 pub(crate) async fn read(mut body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let collect = async {
         let mut buffer = Buffer::default();

@@ -15,66 +15,69 @@ use ordo_server::oidc::is_loopback;
 use ordo_tls::{Mode, Settings};
 pub use url::Url;
 
-/// The default of `listen`.
+/// The default address on which the web server listens.
 pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7480);
 
 const URL_ALLOWED: &str =
     "an http or https URL without a path, such as \"https://ordo.example.org\"";
 
-/// The settings of the server. It has no token of its own.
+/// The settings of the web server. They include no token, because the server calls the cluster only on behalf of its
+/// callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Client addresses of the nodes.
+    /// The addresses at which the nodes accept clients.
     pub cluster: Vec<String>,
     /// TLS for the connections to the nodes.
     pub credentials: NodeTls,
-    /// No node with a lower incarnation is used.
+    /// The server refuses to use a node whose incarnation is lower than this.
     pub min_incarnation: u32,
-    /// Time limit for each call to the cluster.
+    /// Timeout for each call to the cluster.
     pub timeout: Duration,
     /// The address to listen on.
     pub listen: SocketAddr,
-    /// Where browsers reach the server, if not at `listen`.
+    /// The URL at which browsers reach the server, if that differs from `listen`, for example behind a proxy.
     pub public_url: Option<Url>,
-    /// Host names that are served besides that of `public_url`, `localhost` and IP addresses.
+    /// Additional host names that the `Host` header may have. The host of `public_url`, `localhost` and IP addresses
+    /// are always allowed.
     pub allowed_hosts: Vec<String>,
-    /// Allows plain HTTP on addresses other than loopback.
+    /// Whether plain HTTP is allowed on addresses other than loopback.
     pub allow_plaintext: bool,
     /// Whether calls without a token are passed to the nodes. See [`Config::allows_anonymous`] for the default.
     pub anonymous: Option<bool>,
-    /// A login ends after this time without use.
+    /// A console session expires after being idle for this long.
     pub session_idle: Duration,
-    /// TLS for `listen`.
+    /// TLS settings of the server's own listener.
     pub tls: Settings,
-    /// Login through an identity provider.
+    /// Settings for logging in through an OpenID Connect provider; `None` allows only logins with a token.
     pub oidc: Option<OidcConfig>,
 }
 
 /// TLS for the connections to the nodes. The default is plaintext.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeTls {
-    /// PEM file with the CAs of the nodes' certificates; turns TLS on.
+    /// PEM file with the CAs that sign the nodes' certificates. Setting this field turns TLS on.
     pub ca: Option<PathBuf>,
-    /// PEM file with a client certificate, for nodes that require one. It grants no role.
+    /// PEM file with a client certificate, for nodes that require mutual TLS. Callers get no role from this
+    /// certificate.
     pub certificate: Option<PathBuf>,
-    /// PEM file with its key.
+    /// PEM file with the private key of the client certificate.
     pub key: Option<PathBuf>,
     /// Name expected in the nodes' certificates.
     pub server_name: Option<String>,
 }
 
-/// The console as a client of an OpenID Connect provider.
+/// The settings of the console as a client of an OpenID Connect provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcConfig {
-    /// The provider's issuer identifier, exactly as in its tokens.
+    /// The provider's issuer identifier, exactly as in the `iss` claim of ID tokens.
     pub issuer: String,
-    /// The console's client id, which the nodes expect as the audience.
+    /// The console's client id, which the nodes expect as the audience of ID tokens.
     pub client_id: String,
     /// File with the client's secret; `None` for a public client.
     pub client_secret_file: Option<PathBuf>,
-    /// The scopes to ask for. They include `openid`.
+    /// The OAuth scopes to request. The list always includes `openid`.
     pub scopes: Vec<String>,
-    /// PEM file with the CAs of the provider's certificate, instead of the system's.
+    /// PEM file with the CAs that sign the provider's certificate; `None` uses the system's trust store.
     pub ca: Option<PathBuf>,
 }
 
@@ -98,7 +101,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Reads a TOML file. Combinations of values are checked at the start, after flags have been applied.
+    /// Reads the configuration from a TOML file. Combinations of values are validated only when the server starts,
+    /// after command-line flags have been applied.
     ///
     /// # Errors
     /// All invalid values and unknown keys.
@@ -106,9 +110,11 @@ impl Config {
         read::read(Layer::file(path)?.without_place())
     }
 
-    /// Returns true if calls without a token are passed to the nodes, which then decide. With a client certificate they
-    /// never are, because the nodes would take it for the caller's. The default is true for a server that only this
-    /// machine reaches, with no identity provider and no TLS to the nodes.
+    /// Returns true if the server forwards calls without a token to the nodes, which then decide whether to allow them.
+    ///
+    /// With a client certificate the result is always false, because the nodes would take the server's certificate for
+    /// the caller's. Otherwise `anonymous` decides. If that setting is absent, the result is true only for a server
+    /// that is reachable from this machine alone, has no identity provider, and uses no TLS to the nodes.
     #[must_use]
     pub fn allows_anonymous(&self) -> bool {
         let is_local = self.listen.ip().is_loopback()
@@ -118,7 +124,7 @@ impl Config {
         self.credentials.certificate.is_none() && self.anonymous.unwrap_or(default)
     }
 
-    /// Checks the combinations of values.
+    /// Validates the rules that involve several settings, such as no plaintext on a public address.
     pub(crate) fn check(&self) -> Result<(), ConfigErrors> {
         let mut problems = Vec::new();
         let is_proxied = self
@@ -157,7 +163,7 @@ impl Config {
         }
     }
 
-    /// Reads the TLS files and creates the client, which connects on first use.
+    /// Reads the TLS files and creates the cluster client, which connects on first use.
     pub(crate) fn connect(&self) -> Result<Cluster, ConfigErrors> {
         let tls = &self.credentials;
         let mut credentials = Credentials::new();
@@ -188,7 +194,7 @@ impl Config {
         })
     }
 
-    /// Where browsers reach a server that is bound to `address`.
+    /// Returns the URL at which browsers reach the server: `public_url`, or else a URL built from the bound `address`.
     pub(crate) fn url(&self, address: SocketAddr) -> Url {
         self.public_url.clone().unwrap_or_else(|| {
             let scheme = if self.tls.mode == Mode::Off {

@@ -1,4 +1,4 @@
-//! The console's layout, and its pages about interfaces and the cluster.
+//! The console's layout, and the pages about interfaces and the cluster.
 
 mod assets;
 mod audit;

@@ -1,4 +1,5 @@
-//! The console's pages about messages, dead letters and holds, and every change that it makes.
+//! The console's pages about messages, dead letters and holds, and all actions by which the console changes the
+//! cluster.
 
 mod actions;
 mod browse;
@@ -26,7 +27,8 @@ use crate::app::App;
 use crate::console::{Failure, link};
 use crate::session::Visitor;
 
-/// Exact reasons that are shown for each of several groups.
+/// Maximum number of exact reason texts that are listed under each group of dead letters or holds. The page of dead
+/// letters lifts this limit when it shows only one group.
 const EXACT_REASONS_MAX: usize = 5;
 
 pub(crate) fn routes() -> Router<App> {
@@ -42,12 +44,13 @@ pub(crate) fn routes() -> Router<App> {
         .merge(browse::routes())
 }
 
-/// Calls that return no contents, and so leave no audit row.
+/// Returns an admin client whose responses omit message contents, so that ordinary reads write no audit row.
 fn masked(visitor: &Visitor) -> Admin {
     visitor.admin().without_contents()
 }
 
-/// Refuses early what the nodes would refuse in the end.
+/// Fails with 403 unless the user has `role` on `interface`. This check only gives an early error; the nodes enforce
+/// the roles.
 fn require(visitor: &Visitor, role: Role, interface: &str) -> Result<(), Failure> {
     if visitor.may(role, interface) {
         return Ok(());
@@ -57,7 +60,7 @@ fn require(visitor: &Visitor, role: Role, interface: &str) -> Result<(), Failure
     Err(Failure::new(StatusCode::FORBIDDEN, text))
 }
 
-/// Goes to an address, or shows why there is none.
+/// Redirects to `address`, or renders the error page if `address` is an error.
 fn redirect(visitor: &Visitor, address: Result<String, Failure>) -> Response {
     match address {
         Ok(address) => Redirect::to(&address).into_response(),
@@ -65,7 +68,8 @@ fn redirect(visitor: &Visitor, address: Result<String, Failure>) -> Response {
     }
 }
 
-/// For an id that the session does not have.
+/// Builds the 410 error for a URL whose id refers to a value that the session does not hold. `what` names the value,
+/// such as "search".
 fn expired(what: &str) -> Failure {
     let text = format!(
         "This {what} belongs to another session, or has been replaced by newer ones. Start it again."
@@ -81,7 +85,8 @@ fn message_link(interface: &str, sequence: u64) -> String {
     )
 }
 
-/// The dead letters of one sequence: one for a stage, or one for each destination that refused it.
+/// Returns the dead letters of one sequence: one if the message failed in a stage, or one for each destination that
+/// refused the message.
 async fn dead_letters_of(
     admin: &Admin,
     interface: &str,
@@ -89,7 +94,8 @@ async fn dead_letters_of(
 ) -> Result<Vec<DeadLetter>, CallError> {
     let page = admin.list_dead_letters(interface, sequence.saturating_sub(1), 1);
     let mut dead_letters = page.await?.dead_letters;
-    // One that is being redriven in place says nothing of the message as it is now.
+    // Omit a dead letter that is being redriven in place (under the same sequence), because it no longer describes the
+    // message's current state.
     dead_letters.retain(|dead_letter| {
         dead_letter.sequence == sequence && dead_letter.redriven_as != sequence
     });

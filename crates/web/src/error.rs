@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 
 use ordo_server::config::ConfigErrors;
 
-/// Reasons why the server cannot start.
+/// The reasons why the server can fail to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration, or a file that it names, is invalid.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// The address cannot be used.
+    /// The server cannot bind to the configured address.
     #[error("cannot listen on {address}")]
     Listen {
         /// The configured address.

@@ -1,8 +1,9 @@
-//! The layer in front of all pages and calls: it checks where a request comes from and that it can be taken as meant,
-//! and sets the security headers.
+//! Middleware in front of all pages and API calls. It checks the request's `Host` and `Origin`, refuses requests that a
+//! handler would misinterpret, and sets the security headers on the response.
 //!
-//! Without the former any web page could use a server that needs no login, such as that of `ordo dev`: by posting a
-//! form to it, or by pointing a DNS name of its own at the loopback address.
+//! Without the `Host` and `Origin` checks, any web page could use a server that needs no login, such as that of
+//! `ordo dev`: by posting a form to the server (CSRF), or by pointing its own DNS name at the loopback address (DNS
+//! rebinding).
 
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{ACCEPT_ENCODING, HOST, ORIGIN};
@@ -19,7 +20,7 @@ use crate::app::App;
 use crate::config::Config;
 use crate::problem::Problem;
 
-/// Set on every response that does not have them yet.
+/// Security headers that are added to every response, unless the handler has already set them.
 const HEADERS: [(&str, &str); 7] = [
     (
         "content-security-policy",
@@ -34,7 +35,8 @@ const HEADERS: [(&str, &str); 7] = [
     ("cache-control", "no-store"),
 ];
 
-/// Headers that would make a change conditional, or another change. Ignoring them would make it all the same.
+/// Request headers that would make a change conditional or override its method. A change with one of these headers is
+/// refused, because ignoring the header would execute something that the client did not intend.
 const UNSUPPORTED: [&str; 4] = [
     "If-Match",
     "If-None-Match",
@@ -50,7 +52,8 @@ pub(crate) async fn guard(State(app): State<App>, request: Request, next: Next) 
         check(&app.config, &method, request.headers()).and_then(|()| check_meaning(&request));
     let mut response = match checked {
         Ok(()) => next.run(request).await,
-        // By this header, a client tells a refused coding from a refused media type (RFC 9110).
+        // `Accept-Encoding` on a 415 response tells the client that the content coding was refused, not the media type
+        // (RFC 9110).
         Err(problem) if problem.status == StatusCode::UNSUPPORTED_MEDIA_TYPE => {
             ([(ACCEPT_ENCODING, "identity")], problem).into_response()
         }
@@ -60,7 +63,8 @@ pub(crate) async fn guard(State(app): State<App>, request: Request, next: Next) 
         let entry = response.headers_mut().entry(name);
         entry.or_insert(HeaderValue::from_static(value));
     }
-    // The route's pattern, because a path or query may contain whatever a user typed.
+    // Log the route's pattern rather than the URL, because a path or query string may contain anything that a user
+    // typed.
     let route = route.as_ref().map_or("unknown", MatchedPath::as_str);
     let status = response.status().as_u16();
     tracing::debug!(%method, route, status, elapsed = ?begin.elapsed(), "served a request");
@@ -84,7 +88,8 @@ fn check(config: &Config, method: &Method, headers: &HeaderMap) -> Result<(), Pr
         return Err(Problem::new(StatusCode::FORBIDDEN, text));
     }
     let is = |name, value: &str| headers.get(name).is_some_and(|found| found == value);
-    // Links from alerts and the redirect from an identity provider come from other sites.
+    // Allow cross-site navigation with GET, because links in alerts and the identity provider's redirect come from
+    // other sites.
     let is_link = method == Method::GET && is("sec-fetch-mode", "navigate");
     let is_other_site = is("sec-fetch-site", "cross-site") || is("sec-fetch-site", "same-site");
     let mut origins = headers.get_all(ORIGIN).iter();
@@ -98,7 +103,8 @@ fn check(config: &Config, method: &Method, headers: &HeaderMap) -> Result<(), Pr
     Ok(())
 }
 
-/// Refuses a request that a handler would read differently from how it was meant.
+/// Refuses a request that a handler would misinterpret, such as one with a compressed body, a query string that is not
+/// UTF-8, or a precondition header on a change.
 fn check_meaning(request: &Request) -> Result<(), Problem> {
     check_plain(request.headers()).map_err(|error| {
         let status = match error {
@@ -128,8 +134,9 @@ fn check_meaning(request: &Request) -> Result<(), Problem> {
     }
 }
 
-/// No one else can point an IP address or `localhost` at this server. The port is ignored, because tunnels and
-/// containers change it.
+/// Returns true if the server accepts `host` in the `Host` header. IP addresses and `localhost` are always accepted,
+/// because an attacker cannot use them for DNS rebinding. The port is ignored, because tunnels and containers change
+/// it.
 fn is_own_host(config: &Config, host: &str) -> bool {
     let name = match Host::parse(host) {
         Ok(Host::Domain(name)) => name,

@@ -1,7 +1,8 @@
-//! `/healthz` and `/readyz`.
+//! The liveness and readiness endpoints, `/healthz` and `/readyz`.
 //!
-//! The server has no credentials with which to ask the cluster about its state, so it is ready as long as a node accepts
-//! connections. That also keeps it behind its load balancer while the cluster has no leader, when it is needed most.
+//! The server has no credentials with which to query the cluster's state, so it reports ready as long as any node
+//! accepts TCP connections. This rule also keeps the server in the load balancer's rotation while the cluster has no
+//! leader, which is when operators need the console most.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::app::App;
 
-/// Time for a connection, and for which the result is kept.
+/// The timeout for connecting to a node, and also the time for which the result of a readiness probe is cached.
 const PROBE_TIME: Duration = Duration::from_secs(1);
 
 struct Probe {

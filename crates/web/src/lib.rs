@@ -1,7 +1,7 @@
 //! Ordo's HTTP API and web console.
 //!
-//! The server is a client of the cluster like any other, and has no role of its own: it passes each caller's token to
-//! the nodes, which decide and audit. [`start`] runs it with a [`Config`].
+//! The server is a client of the cluster like any other, and has no privileges of its own: it passes each caller's
+//! token to the nodes, which authorize and audit the call. [`start`] runs the server with a [`Config`].
 
 mod api;
 mod app;

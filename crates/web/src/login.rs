@@ -31,9 +31,9 @@ pub(crate) use tokens::{Tokens, current_token};
 const LOGIN: &str = "/login";
 const CALLBACK: &str = "/login/callback";
 const LOGOUT: &str = "/logout";
-/// Longest path to return to.
+/// Maximum length of the path to which the browser returns after logging in.
 const NEXT_BYTES_MAX: usize = 2_048;
-/// Large enough for the longest token and path, with every byte escaped.
+/// Maximum size of the login form: enough for the longest token and return path with every byte percent-encoded.
 const FORM_BYTES_MAX: usize = 3 * (JWT_BYTES_MAX + NEXT_BYTES_MAX) + 1_024;
 
 pub(crate) fn routes() -> Router<App> {
@@ -44,7 +44,7 @@ pub(crate) fn routes() -> Router<App> {
         .route(LOGOUT, post(log_out))
 }
 
-/// The query of the login page, and its form.
+/// The parameters of the login page, both in the query string and in the posted form.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Fields {
@@ -53,9 +53,10 @@ struct Fields {
     token: String,
 }
 
-/// Sends a request without a session to the login page, from which it returns.
+/// Redirects a request without a valid session to the login page, which returns to the requested page after the login.
+/// With `has_ended`, the login page says that the previous session has ended.
 pub(crate) fn redirect(request: &Parts, has_ended: bool) -> Response {
-    // A form cannot be posted again, so the way back leads to its page.
+    // A redirect cannot repeat a POST, so in that case return to the page that had the form.
     let page = match request.method {
         Method::GET | Method::HEAD => Some(request.uri.clone()),
         _ => (request.headers.get(REFERER)).and_then(|url| Uri::try_from(url.as_bytes()).ok()),
@@ -100,7 +101,8 @@ async fn with_token(State(app): State<App>, headers: HeaderMap, body: Body) -> R
     }
 }
 
-/// A link, not a form: the content security policy lets no form lead to another site.
+/// Starts a login at the identity provider by redirecting to it. The login page uses a link for this, not a form,
+/// because the content security policy forbids forms that lead to another site.
 async fn to_provider(
     State(app): State<App>,
     headers: HeaderMap,
@@ -141,7 +143,7 @@ async fn from_provider(
     }
 }
 
-/// Needs no node, so that it also works during an outage.
+/// Ends the session and removes its cookie. Logging out calls no node, so it also works during an outage.
 async fn log_out(State(app): State<App>, headers: HeaderMap, body: Body) -> Response {
     let id = Purpose::Session
         .read(&app.url, &headers)
@@ -157,12 +159,13 @@ async fn log_out(State(app): State<App>, headers: HeaderMap, body: Body) -> Resp
     (cookie, Redirect::to(&format!("{LOGIN}?notice=logged-out"))).into_response()
 }
 
-/// A browser's attempt to log in.
+/// The context of one request that is part of logging in.
 struct Attempt<'a> {
     app: &'a App,
-    /// The id in its login cookie, or a new one.
+    /// The random id that identifies the browser: the value of the login cookie, or a new id if there is no such
+    /// cookie.
     browser: String,
-    /// The id of the session that a login replaces.
+    /// The id of the browser's current session, which a successful login replaces.
     session: Option<String>,
     next: String,
 }
@@ -177,12 +180,12 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Keeps other sites from logging this browser in as someone else.
+    /// Returns the CSRF token of the login form, which keeps other sites from logging this browser in as someone else.
     fn csrf(&self) -> String {
         digest(&self.browser)
     }
 
-    /// Sends the browser to the provider.
+    /// Redirects the browser to the identity provider's login page.
     async fn begin_at(&self, provider: &Provider, asks_consent: bool) -> Response {
         let redirect = callback_url(self.app);
         match provider
@@ -194,7 +197,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Begins a session if the nodes accept the token.
+    /// Creates a session if the nodes accept the token, and otherwise shows the login page with the error.
     async fn log_in(&self, tokens: Tokens) -> Response {
         let app = self.app;
         let caller = match ask_caller(app, &app.cluster_as(tokens.bearer.clone())).await {
@@ -210,7 +213,8 @@ impl<'a> Attempt<'a> {
                 return self.fail(StatusCode::SERVICE_UNAVAILABLE, &text);
             }
         };
-        // Also where the nodes require no roles: otherwise any text would be a login.
+        // Refuse a token without an identity even if the nodes do not enforce roles. Otherwise any text would work as a
+        // login.
         if caller.identity.is_empty() {
             return self.fail(StatusCode::FORBIDDEN, &caller.authentication_error);
         }
@@ -268,8 +272,8 @@ fn callback_url(app: &App) -> Url {
     url
 }
 
-/// Returns `path` if it leads to a page of this server, and `/` otherwise. Browsers take a backslash for a slash, and
-/// ignore tabs and line breaks.
+/// Returns `path` if it is a page of this server, and `/` otherwise, which prevents open redirects. Backslashes and
+/// whitespace are refused, because browsers treat a backslash as a slash, and ignore tabs and line breaks.
 fn local_path(path: &str) -> &str {
     let is_local = path.starts_with('/')
         && !path.starts_with("//")

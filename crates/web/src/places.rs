@@ -1,16 +1,19 @@
-//! The limit on heavy requests, which the API and the console share.
+//! Limits the number of concurrent expensive requests, such as bulk changes and exports, across the API and the
+//! console.
 
 use axum::http::StatusCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::problem::Problem;
 
-/// Most at once. Each holds all interfaces or rows that it selects in memory.
+/// Maximum number of concurrent bulk operations. Each operation holds all the interfaces or rows that it selects in
+/// memory.
 const PLACES_MAX: usize = 8;
 
 static PLACES: Semaphore = Semaphore::const_new(PLACES_MAX);
 
-/// Takes one of the places for a bulk change, its preview, or an export.
+/// Acquires a permit for a bulk change, the preview of a bulk change, or an export. Fails with 429 instead of waiting
+/// if no permit is free.
 pub(crate) fn take() -> Result<SemaphorePermit<'static>, Problem> {
     PLACES.try_acquire().map_err(|_| {
         let text = format!("this server runs {PLACES_MAX} bulk operations, which is its limit");

@@ -1,4 +1,4 @@
-//! Errors as the problem details of RFC 9457.
+//! HTTP error responses in the "problem details" format of RFC 9457.
 
 use std::time::Duration;
 
@@ -13,13 +13,14 @@ use utoipa::ToSchema;
 
 pub(crate) const CONTENT_TYPE_PROBLEM: &str = "application/problem+json";
 
-/// Why a request failed.
+/// The error of a failed HTTP request, which is sent as RFC 9457 problem details. Unrelated to the problems that
+/// `ordo status` lists.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) status: StatusCode,
-    /// What happened, and what to do. Never contains payloads, keys or secrets.
+    /// A human-readable explanation of what happened and what to do. Never contains payloads, keys or secrets.
     pub(crate) detail: String,
-    /// The cluster's reason, if it gave one.
+    /// The machine-readable reason code; `Unspecified` if there is none.
     pub(crate) reason: Reason,
     pub(crate) retry_after: Option<Duration>,
     pub(crate) errors: Vec<FieldError>,
@@ -80,7 +81,7 @@ impl Problem {
         }
     }
 
-    /// A request with an invalid field.
+    /// Creates the 400 error for a request in which `field` is invalid.
     pub(crate) fn invalid(field: &str, detail: impl Into<String>) -> Self {
         let field = field.to_owned();
         let detail = detail.into();
@@ -95,7 +96,7 @@ impl Problem {
         Self { reason, ..self }
     }
 
-    /// A request that a node refused.
+    /// Creates the error for a request that a node refused.
     pub(crate) fn refused(refusal: &Refusal) -> Self {
         let problem = Self::new(status_of(refusal.reason, refusal.code), &refusal.text);
         let errors = refusal.fields.iter().map(|violation| FieldError {
@@ -112,7 +113,8 @@ impl Problem {
         }
     }
 
-    /// A request that no node executed in time. `detail` describes `last`, the last refusal.
+    /// Creates the error for a request that no node executed before the timeout. `last` is the refusal of the final
+    /// attempt, and `detail` is a text that describes that refusal.
     pub(crate) fn unsent(last: &Refusal, detail: String) -> Self {
         match last.code {
             Code::ResourceExhausted => Self::refused(last),
@@ -120,7 +122,7 @@ impl Problem {
         }
     }
 
-    /// A request that may have been executed.
+    /// Creates the 504 error for a request that may or may not have been executed.
     pub(crate) fn outcome_unknown(detail: String) -> Self {
         Self::new(StatusCode::GATEWAY_TIMEOUT, detail).because(Reason::OutcomeUnknown)
     }
@@ -152,7 +154,8 @@ fn status_of(reason: Reason, code: Code) -> StatusCode {
     match (reason, code) {
         (Reason::TooLarge, _) => StatusCode::PAYLOAD_TOO_LARGE,
         (Reason::Trimmed, _) => StatusCode::GONE,
-        // It lasts until someone removes entries, so it is not back-pressure.
+        // These refusals persist until the client or an operator fixes the cause, such as by removing entries at a
+        // limit. They are therefore conflicts (409), not back-pressure (429).
         (Reason::CapReached | Reason::ProducerGap, _) => StatusCode::CONFLICT,
         (_, Code::InvalidArgument | Code::OutOfRange) => StatusCode::BAD_REQUEST,
         (_, Code::Unauthenticated) => StatusCode::UNAUTHORIZED,

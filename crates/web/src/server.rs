@@ -24,12 +24,12 @@ use crate::login::Provider;
 use crate::session::cookies;
 use crate::{api, console, decisions, guard, health, login};
 
-/// Most connections at once; others wait for their turn.
+/// Maximum number of concurrent connections. Further connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 512;
-/// Time that requests in flight get when the server stops.
+/// How long a graceful shutdown waits for the requests in flight.
 const SHUTDOWN_WITHIN: Duration = Duration::from_secs(15);
 
-/// A running server. It stops when it is dropped.
+/// A handle to the running web server. Dropping the handle stops the server.
 pub struct Server {
     app: App,
     address: SocketAddr,
@@ -39,7 +39,7 @@ pub struct Server {
 /// Starts the server. The cluster need not be running yet.
 ///
 /// # Errors
-/// The configuration is invalid, or its address cannot be used.
+/// Fails if the configuration is invalid, or if the server cannot bind to the configured address.
 pub async fn start(config: Config) -> Result<Server, StartError> {
     let Loaded {
         cluster,
@@ -69,12 +69,12 @@ pub async fn start(config: Config) -> Result<Server, StartError> {
 /// Checks a configuration and the files that it names, without starting anything.
 ///
 /// # Errors
-/// What is wrong with them.
+/// Returns the errors found in the configuration or in those files.
 pub fn check(config: &Config) -> Result<(), ConfigErrors> {
     load(config).map(drop)
 }
 
-/// What is made from the files of a configuration.
+/// The parts of the server that are built from the configuration and from the TLS and secret files that it names.
 struct Loaded {
     cluster: Cluster,
     acceptor: Option<Arc<Acceptor>>,
@@ -115,24 +115,25 @@ pub(crate) fn router(app: &App) -> Router {
         .merge(decisions::routes())
         .layer(from_fn(cookies::send_new))
         .layer(from_fn_with_state(app.clone(), guard::guard));
-    // Probes come with whatever host name their sender uses. Of two default fallbacks, a merge keeps the second.
+    // The health routes bypass the guard, because probes send arbitrary `Host` headers. The order of the merge matters:
+    // of two default fallbacks, axum keeps the second, here the guarded one.
     health::routes(app).merge(guarded).with_state(app.clone())
 }
 
 impl Server {
-    /// The address that it listens on.
+    /// Returns the socket address on which the server listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The console's address for a browser.
+    /// Returns the URL at which a browser reaches the console.
     #[must_use]
     pub fn url(&self) -> &Url {
         &self.app.url
     }
 
-    /// Stops, after the requests in flight.
+    /// Stops the server gracefully, waiting up to 15 seconds for the requests in flight.
     pub async fn shutdown(mut self) {
         self.app.closing.cancel();
         if timeout(SHUTDOWN_WITHIN, &mut self.task).await.is_err() {

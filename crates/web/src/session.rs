@@ -1,6 +1,7 @@
-//! The console's sessions. They live in memory, and a browser holds only a random id.
+//! The console's sessions. Sessions are stored in the server's memory, and the browser holds only a random id.
 //!
-//! A session has no rights of its own: it keeps the token of whoever logged in, and the nodes judge every call.
+//! A session has no privileges of its own: it stores the token of the user who logged in, and the nodes authorize every
+//! call.
 
 pub(crate) mod cookies;
 mod posted;
@@ -21,19 +22,21 @@ pub(crate) use posted::{Posted, read_form};
 pub(crate) use table::Sessions;
 pub(crate) use visitor::{REFRESH, Visitor, ask_caller};
 
-/// Values that one session keeps.
+/// Maximum number of values, such as previews, drafts and searches, that one session stores. The least recently used
+/// value is evicted.
 const VALUES_MAX: usize = 32;
 
-/// One browser's session.
+/// The server-side state of one browser's console session.
 pub(crate) struct Session {
-    /// Who logged in; empty without a login.
+    /// The identity of the logged-in user; empty for an anonymous session.
     pub(crate) identity: String,
     pub(crate) csrf: String,
-    /// `None` without a login. Locked during a refresh, because a refresh token may be valid only once.
+    /// The user's tokens; `None` for an anonymous session. The lock is held during a renewal, because a refresh token
+    /// may be valid only once.
     tokens: Option<Arc<tokio::sync::Mutex<Tokens>>>,
-    /// What a node last said about the caller, for the time in which none answers.
+    /// The user's identity and roles as a node last reported them. Pages use this cached copy while no node responds.
     caller: Mutex<Arc<GetCallerResponse>>,
-    /// The most recently used one last.
+    /// The values that pages have stored in the session, as (id, value), with the most recently used last.
     values: Mutex<VecDeque<(String, Arc<dyn Any + Send + Sync>)>>,
 }
 
@@ -84,13 +87,13 @@ impl Session {
     }
 }
 
-/// 256 random bits, in 43 characters that need no escaping in URLs and cookies.
+/// Returns 256 random bits, encoded as 43 characters that need no escaping in URLs and cookies.
 pub(crate) fn random_id() -> String {
     URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
 }
 
-/// The SHA-256 hash of a secret, encoded like an id. Secrets are compared and looked up by it, so that the time this
-/// takes says nothing about them.
+/// Returns the SHA-256 hash of a secret, in URL-safe base64. Secrets are compared and looked up by their hashes, so
+/// that timing reveals nothing about them.
 pub(crate) fn digest(secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(secret))
 }

@@ -1,4 +1,5 @@
-//! The caller, tokens, grants and denied certificates. All but the first need an admin on all interfaces.
+//! API endpoints for access control: the caller's own identity, tokens, role grants and denied certificates. Except for
+//! reading the caller's own identity, they need the role `admin` on all interfaces.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The audit trail.
+//! API endpoints for the audit trail.
 
 use ordo_client::proto;
 use ordo_model::audit::{Account, AccountRow, AuditRow};

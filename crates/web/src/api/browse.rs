@@ -1,4 +1,4 @@
-//! Lists of messages, as JSON, CSV and XLSX.
+//! API endpoints that list messages as JSON, and export such lists as CSV and XLSX.
 
 use axum::http::HeaderValue;
 use axum::response::Response;
@@ -21,7 +21,7 @@ use crate::console::csv::attachment;
 use crate::places;
 use crate::problem::Problem;
 
-/// Most calls to the cluster for one file.
+/// Maximum number of calls to the cluster for one exported file.
 const CALLS_PER_EXPORT: usize = 50;
 
 pub(super) fn routes() -> OpenApiRouter<App> {

@@ -1,4 +1,4 @@
-//! Changes to many interfaces, which take many calls to the cluster.
+//! Helpers for the API's bulk changes, which affect many interfaces and take many calls to the cluster.
 
 use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
@@ -9,13 +9,14 @@ use super::extract::Json;
 use crate::places;
 use crate::problem::{FieldError, Problem};
 
-/// Most failures that a problem lists.
+/// Maximum number of failures that one error response lists.
 const FAILURES_MAX: usize = 100;
 
-/// The response: 200, or 207 if some parts failed and others may have been done.
+/// The result of a bulk change. The status is 200, or 207 if some parts failed and others may have been executed.
 pub(super) type BulkAnswer<T> = Result<(StatusCode, Json<T>), Problem>;
 
-/// Runs a change to its end, also if the client goes away.
+/// Runs a bulk change in a separate task, so that the change completes even if the HTTP client disconnects. Fails with
+/// 429 if the server is at its limit of bulk operations.
 pub(super) async fn run<T: Send + 'static>(
     change: BoxFuture<'static, BulkAnswer<T>>,
 ) -> BulkAnswer<T> {
@@ -32,8 +33,8 @@ pub(super) async fn run<T: Send + 'static>(
     task.await.unwrap_or_else(ended)
 }
 
-/// Refuses a caller who could change nothing, so that it gets 403 instead of a failure for each interface. The nodes
-/// still check every change.
+/// Refuses a caller who is neither operator nor admin of any interface. Such a caller then gets a single 403 instead of
+/// one failure per interface. The nodes still authorize every change.
 pub(super) async fn require_operator(admin: &Admin) -> Result<(), Problem> {
     let caller = admin.caller().await?;
     let may_change = |grant: &RoleGrant| matches!(grant.role(), Role::Operator | Role::Admin);
@@ -44,7 +45,8 @@ pub(super) async fn require_operator(admin: &Admin) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::FORBIDDEN, text).because(Reason::PermissionDenied))
 }
 
-/// The problem of a change that failed and changed nothing. `failures` are interfaces with their errors.
+/// Builds the 409 error for a bulk change that failed without changing anything. `failed` is the total number of
+/// failures, and `failures` yields (interface name, error text) pairs.
 pub(super) fn unchanged(failed: u64, failures: impl Iterator<Item = (String, String)>) -> Problem {
     let errors = failures
         .take(FAILURES_MAX)

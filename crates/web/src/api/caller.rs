@@ -1,4 +1,4 @@
-//! Who makes a call, and why.
+//! Extracts the caller's bearer token and the reason for the audit trail (`Ordo-Why`) from an API request.
 
 use axum::extract::FromRequestParts;
 use axum::http::header::AUTHORIZATION;
@@ -12,13 +12,13 @@ use super::extract::header;
 use crate::app::App;
 use crate::problem::Problem;
 
-/// Name in the audit trail of a caller without an identity.
+/// The actor that the audit trail records for an API caller without an identity.
 const ACTOR: &str = "http-api";
 
 /// The caller of the API. Cookies are ignored, so a browser's login never authorizes a call.
 pub(super) struct Caller {
     pub(super) app: App,
-    /// Sends the caller's token.
+    /// A cluster client that sends the caller's token with every call.
     pub(super) cluster: Cluster,
     pub(super) token: Option<Secret>,
     why: String,
@@ -30,7 +30,8 @@ impl Caller {
         admin.on_behalf_of(ACTOR, &self.why)
     }
 
-    /// Calls about one interface, which are tied to an instance of it if the request names one.
+    /// Returns an admin client for calls about `interface`. If the request names an `instance`, the nodes refuse those
+    /// calls for any other instance of the interface.
     pub(super) fn admin_for(
         &self,
         interface: &str,

@@ -1,4 +1,4 @@
-//! Changes to many interfaces, and interfaces as a file.
+//! API endpoints that update or release many interfaces at once, and that apply or export interface settings as a file.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -189,7 +189,7 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
         reset_omitted: query.reset_omitted,
         ..Options::default()
     };
-    // Before the file is parsed, which takes long if it is large.
+    // Check the role first, because parsing a large file is slow.
     bulk::require_operator(&admin).await?;
     let format = query.format;
     let prefix = options.prefix.clone();

@@ -1,4 +1,4 @@
-//! The cluster's status, members and leader.
+//! API endpoints for the cluster's status, membership and leadership.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::extract::Json;
 use crate::app::App;
 use crate::problem::Problem;
 
-/// Time for reclaiming disk space, which rewrites the node's state.
+/// Timeout for the call that reclaims disk space, which is slow because the node rewrites its state.
 const RECLAIM_WITHIN: Duration = Duration::from_secs(600);
 
 pub(super) fn routes() -> OpenApiRouter<App> {

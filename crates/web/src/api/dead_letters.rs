@@ -1,4 +1,4 @@
-//! Dead letters: one at a time, and across interfaces.
+//! API endpoints that read, redrive and discard dead letters, singly or in bulk across interfaces.
 
 use axum::http::StatusCode;
 use futures_util::FutureExt;
@@ -23,9 +23,10 @@ use crate::problem::Problem;
 
 const PAGE_DEFAULT: u32 = 100;
 const PAGE_MAX: u32 = 1_000;
-/// Most calls to the cluster for a summary, which has no next page.
+/// Maximum number of calls to the cluster for one summary of dead letters. The limit is high because a summary is not
+/// paginated.
 const CALLS_PER_SUMMARY: usize = 200;
-/// Most further calls, which count its exact reasons.
+/// Maximum number of additional calls that break a summary's dead letter groups down by exact reason text.
 const CALLS_FOR_REASONS: usize = 10;
 
 pub(super) fn routes() -> OpenApiRouter<App> {
@@ -226,7 +227,8 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
     answer(outcome)
 }
 
-/// Dead letters whose key is held are a failure, except in a dry run, whose purpose is to report them.
+/// Converts the outcome of a bulk redrive or discard into a response. Dead letters that were left out because their key
+/// is held count as a failure, except in a dry run, whose purpose is to report them.
 fn answer(outcome: Outcome) -> BulkAnswer<Outcome> {
     let failure = |result: &InterfaceOutcome| {
         let error = match result.effect.key_held {

@@ -1,4 +1,5 @@
-//! Decisions about the deliveries to a destination.
+//! API endpoints that resume or skip deliveries to a destination, mark them as received, and record or dismiss a
+//! receiver's late replies.
 
 use axum::http::StatusCode;
 use futures_util::FutureExt;

@@ -15,7 +15,7 @@ Times named `*_at_ms` or `since_ms` are milliseconds since 1970 (UTC). In a requ
 0, empty or false, which selects the default. A key is text, or `hex:` followed by hexadecimal digits. Responses may get \
 more fields in later versions.";
 
-/// The errors that any call may have: status, name and description.
+/// The error responses that any operation may return, as (HTTP status, component name, description).
 #[rustfmt::skip]
 const ERRORS: [(&str, &str, &str); 10] = [
     ("400", "Invalid", "A parameter, header or field is invalid."),
@@ -38,7 +38,8 @@ pub(super) fn base() -> utoipa::openapi::OpenApi {
     Base::openapi()
 }
 
-/// Adds errors, authentication and the header for the reason to every operation.
+/// Returns the finished OpenAPI document as JSON. Adds the title, the authentication scheme, and to every operation the
+/// shared error responses and the `Ordo-Why` header.
 pub(super) fn complete(operations: &utoipa::openapi::OpenApi) -> String {
     let mut document = serde_json::to_value(operations).expect("the document is JSON");
     document["info"] = json!({
@@ -47,7 +48,7 @@ pub(super) fn complete(operations: &utoipa::openapi::OpenApi) -> String {
         "description": DESCRIPTION,
         "license": { "name": env!("CARGO_PKG_LICENSE") },
     });
-    // The empty alternative is for a server that passes on calls without a token.
+    // The empty alternative makes the token optional, because a server may be configured to forward anonymous calls.
     document["security"] = json!([{ "token": [] }, {}]);
     let components = &mut document["components"];
     components["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
@@ -81,7 +82,8 @@ pub(super) fn complete(operations: &utoipa::openapi::OpenApi) -> String {
     format!("{document:#}")
 }
 
-/// utoipa gives unsigned integers the formats of signed ones, which have only half their range.
+/// Changes the formats of all unsigned integers in the document to `uint32` and `uint64`. utoipa emits `int32` and
+/// `int64`, which cover only half of the unsigned range.
 fn mark_unsigned(value: &mut Value) {
     if value["minimum"].as_f64().is_some_and(|least| least >= 0.0) {
         let unsigned = match value["format"].as_str() {

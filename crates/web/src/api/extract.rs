@@ -1,4 +1,5 @@
-//! Queries, headers and JSON bodies. Their errors name the field, but never repeat a value, which may be a patient's.
+//! Extractors for query strings, headers and JSON bodies. Their errors name the invalid field but never quote its
+//! value, which may be patient data.
 
 use std::fmt::Display;
 
@@ -16,18 +17,18 @@ use serde::de::DeserializeOwned;
 use crate::body;
 use crate::problem::Problem;
 
-/// Limit of a JSON body, unless it is a [`LargeJson`].
+/// Maximum size of a JSON request body, except for a [`LargeJson`].
 const JSON_BYTES_MAX: usize = 256 << 10;
-/// Most characters of an unknown field's name, or of a parser's message, in an error.
+/// Maximum number of characters that an error quotes from a field name or from the parser's message.
 const QUOTED_CHARS_MAX: usize = 512;
 
-/// The parameters in the query.
+/// Extractor for the parameters in a request's query string.
 pub(super) struct Query<T>(pub(super) T);
 
 /// The JSON body of a request or a response.
 pub(super) struct Json<T>(pub(super) T);
 
-/// The JSON body of a request that may contain payloads.
+/// Extractor for a JSON request body that may contain message payloads, and so has a higher size limit.
 pub(super) struct LargeJson<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
@@ -66,7 +67,8 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
-/// The value of a header that may be given once. Clients send text as UTF-8 or as ISO 8859-1.
+/// Returns the value of a header, or `None` if the header is absent. Fails if the header is repeated, or is neither
+/// UTF-8 nor ISO 8859-1.
 pub(super) fn header(headers: &HeaderMap, name: &str) -> Result<Option<String>, Problem> {
     let mut values = headers.get_all(name).iter().map(|value| value.as_bytes());
     match (values.next(), values.next()) {
@@ -78,7 +80,8 @@ pub(super) fn header(headers: &HeaderMap, name: &str) -> Result<Option<String>, 
     }
 }
 
-/// Decodes a header's value. ISO 8859-1 has no text at 0x80 to 0x9F, so those bytes are of another character set.
+/// Decodes a header value as UTF-8, or else as ISO 8859-1. Returns `None` for a value that is not UTF-8 and has bytes
+/// from 0x80 to 0x9F: ISO 8859-1 has no printable characters there, so the value must be in another character set.
 pub(super) fn header_text(bytes: &[u8]) -> Option<String> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Some(text.to_owned()),
@@ -105,7 +108,7 @@ async fn read_json(request: Request, bytes_max: usize) -> Result<Bytes, Problem>
         let text = "the body must be UTF-8, but Content-Type names another charset";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
-    // serde would also read a struct from an array.
+    // Require an object, because serde would also deserialize a struct from a JSON array.
     if bytes.trim_ascii_start().starts_with(b"{") {
         Ok(bytes)
     } else {
@@ -131,7 +134,8 @@ fn invalid(whole: &str, path: &serde_path_to_error::Path, error: &dyn Display) -
     } else {
         &path
     };
-    // serde's messages have the form "invalid type: VALUE, expected TYPE".
+    // serde's messages have the form "invalid type: VALUE, expected TYPE". Keep only the last part, because the value
+    // may be patient data.
     let message = match message.rfind(", expected ") {
         Some(at) if !message.starts_with("unknown field") => &message[at + 2..],
         _ => &message,

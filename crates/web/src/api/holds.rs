@@ -1,4 +1,4 @@
-//! What waits for an operator, and the decisions about it.
+//! API endpoints that list the holds which wait for an operator, and resolve them.
 
 use axum::http::StatusCode;
 use futures_util::FutureExt;

@@ -1,4 +1,4 @@
-//! Sending a message.
+//! The API endpoint that ingests one message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +25,13 @@ use crate::app::App;
 use crate::body;
 use crate::problem::Problem;
 
-/// The largest `payload_bytes_max` of an interface.
+/// The highest value that an interface's `payload_bytes_max` setting can have.
 const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
-/// Name space of the ids made from idempotency keys that are not UUIDs. Clients rely on it, so it is permanent.
+/// UUIDv5 namespace for the message ids derived from idempotency keys that are not UUIDs. Clients rely on the derived
+/// ids, so this value must never change.
 const IDEMPOTENCY_KEYS: Uuid = Uuid::from_u128(0x5b1f_6c0e_83d4_4a79_b2c6_7e90_d41a_38f5);
-/// Time beyond the configured limit in which the producer reports the cause of a failure.
+/// Extra time that a request waits beyond the configured timeout, so that the producer can report why the send failed.
 const GRACE: Duration = Duration::from_secs(2);
 
 pub(super) fn routes() -> OpenApiRouter<App> {
@@ -129,7 +130,8 @@ async fn send(
     };
     let begin = Instant::now();
     match try_once(message.clone()).await {
-        // A producer counts its time without a leader from the end of its last stream, which may be long ago.
+        // The producer measures its time without a leader from the end of its last stream, which may be long ago, so
+        // the send can fail early. Retry once if less than half of the timeout has passed.
         Err(SendError::Unsent(_)) if begin.elapsed() < limit / 2 => try_once(message).await,
         result => result,
     }
@@ -163,7 +165,8 @@ fn message(headers: &HeaderMap, payload: Bytes) -> Result<Message, Problem> {
             .map(message_id)
             .transpose()?,
         key: values::key("Ordo-Key", header(headers, "Ordo-Key")?.as_deref())?,
-        // Taken before the trace headers are added: each try of a request has its own span, and is the same message.
+        // Compute the digest before adding the trace headers. Each retry of a request has a different trace span, but
+        // must still be recognized as the same message.
         digest: Some(digest(&payload, &compared).0),
         payload,
         headers: own,
@@ -196,7 +199,7 @@ fn message(headers: &HeaderMap, payload: Bytes) -> Result<Message, Problem> {
 }
 
 fn message_id(key: &str) -> Result<Uuid, Problem> {
-    // The IETF draft puts the key in quotes; most clients do not.
+    // The IETF draft for `Idempotency-Key` puts the key in quotes, but most clients do not. Accept both forms.
     let unquoted = key
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'));
@@ -224,7 +227,8 @@ fn problem(error: &SendError, id: Uuid) -> Problem {
             Problem::new(StatusCode::TOO_MANY_REQUESTS, text)
         }
         SendError::Unsent(last) => Problem::unsent(last, error.to_string()),
-        // The client takes a message for sent when it is handed to a stream, which may then be refused as a whole.
+        // The client library counts a message as sent once a stream has taken the message. If the node then refuses the
+        // whole stream because of the credentials, report that refusal rather than an unknown outcome.
         SendError::OutcomeUnknown(last)
             if last.is_about_credentials() && last.reason != Reason::Unspecified =>
         {

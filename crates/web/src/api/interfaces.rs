@@ -1,4 +1,4 @@
-//! Interfaces: their list, and calls about one of them.
+//! API endpoints that list and create interfaces, and that read or change a single interface.
 
 use axum::http::StatusCode;
 use ordo_client::proto;
@@ -226,7 +226,8 @@ async fn update_interface(
         discard: body.discard,
     };
     let updated = admin.update_interface_from(&before, request).await?;
-    // From the node's configuration, which has the defaults filled in.
+    // Work out what the update takes away, such as kept payloads, from the configuration that the node returned. Unlike
+    // the request, that configuration has the defaults filled in.
     let lost = updated
         .config
         .iter()

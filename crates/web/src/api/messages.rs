@@ -1,4 +1,4 @@
-//! Finding, reading, canceling, resending and reprocessing messages.
+//! API endpoints that find, read, cancel, resend and reprocess messages.
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
@@ -19,7 +19,7 @@ use super::{Answer, values};
 use crate::app::App;
 use crate::problem::Problem;
 
-/// Most sequences of a resend without a plan.
+/// Maximum number of sequences in a plain resend, that is, a resend without a repair plan.
 const SEQUENCES_MAX: usize = 10_000;
 
 pub(super) fn routes() -> OpenApiRouter<App> {

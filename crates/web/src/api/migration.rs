@@ -1,4 +1,5 @@
-//! Moving an interface between Ordo and another system: operator holds, its first sequence, and switching.
+//! API endpoints that migrate an interface between Ordo and another system: operator holds, setting the first sequence,
+//! and switching over or back.
 
 use futures_util::FutureExt;
 use ordo_client::CallError;

@@ -1,4 +1,4 @@
-//! Orders that come in parts. Every call may be repeated.
+//! API endpoints for multipart orders, which a producer builds over several calls. Every call is idempotent.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The ingest streams to the cluster: one for each token, shared by its requests, so that a message costs no connection.
+//! A pool of producers, each with an ingest stream to the cluster. Requests with the same token share a producer, so
+//! that sending a message does not need a new connection.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,9 +10,10 @@ use tokio::time::Instant;
 
 use super::caller::Caller;
 
-/// Most streams that are kept. A request of yet another token gets a stream of its own.
+/// Maximum number of pooled producers. While the pool is full, a request with a new token gets a producer that is not
+/// pooled.
 const PRODUCERS_MAX: usize = 128;
-/// A stream that was not used for this long is closed at the next request.
+/// A producer that has been idle for this long is evicted from the pool when the next request arrives.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -46,8 +48,11 @@ impl Producers {
         producer
     }
 
-    /// Closes the caller's stream once its messages are answered. That keeps invalid tokens from taking places, and
-    /// invalid names from collecting in a producer, which remembers every interface that it was given.
+    /// Removes the caller's producer from the pool. The producer's stream closes once the messages in flight are
+    /// answered.
+    ///
+    /// Evicting after a failure keeps invalid tokens from filling the pool. It also keeps invalid interface names from
+    /// accumulating in a producer, which remembers every interface that it has seen.
     pub(super) fn retire(&self, caller: &Caller) {
         let token_hash = token_hash(caller);
         self.lock().retain(|kept| kept.token_hash != token_hash);

@@ -1,4 +1,4 @@
-//! The repairs that are open, and the decisions about them.
+//! The API endpoint that shows an interface's open repairs, and finishes, abandons or accepts them.
 
 use ordo_model::browse::Filter;
 use ordo_model::instance;
@@ -38,7 +38,8 @@ struct DecideRepair {
     responses((status = 200, description = "What is open afterward.", body = OpenRepairs)))]
 async fn decide_repair(caller: Caller, Json(body): Json<DecideRepair>) -> Answer<OpenRepairs> {
     let admin = caller.admin();
-    // An empty name must not select all interfaces.
+    // Look the interface up first, so that an empty name fails. In the filter, an empty name would select all
+    // interfaces.
     let interface = admin.get_interface(&body.interface).await?.name;
     let scope = Filter {
         interface,

@@ -1,4 +1,4 @@
-//! The settings of an interface in a request. They have the names that responses use.
+//! The interface settings that a create or update request may contain. The field names match those in responses.
 
 use ordo_client::proto;
 use ordo_model::settings::{preset, set_on_reject};
@@ -99,7 +99,7 @@ pub(super) struct DestinationSettings {
     on_reject: Option<String>,
 }
 
-/// Copies the fields that are given to those of the same name.
+/// Copies each listed field of `$from` that is `Some` to the field of the same name in `$to`.
 macro_rules! overlay {
     ($from:expr => $to:expr; $($field:ident),+) => {
         $(if let Some(value) = &$from.$field {
@@ -109,7 +109,8 @@ macro_rules! overlay {
 }
 
 impl InterfaceSettings {
-    /// Changes `config`. Whether it fails does not depend on `config`.
+    /// Applies the settings that the request gives to `config`. Errors depend only on the request, so applying the
+    /// settings to a default configuration validates them.
     pub(super) fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<(), Problem> {
         let before = config.clone();
         overlay!(self => config; paused, draining, halt_after_failures, hold_key, window, backlog, dedup_messages,
@@ -164,6 +165,7 @@ impl InterfaceSettings {
 }
 
 impl StageSettings {
+    /// Returns the stage of this name in `current`, or a default stage, with these settings applied.
     fn over(&self, current: &[proto::StageConfig]) -> Result<proto::StageConfig, Problem> {
         let found = current.iter().find(|stage| stage.name == self.name);
         let mut stage = found.cloned().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Views of the whole cluster.
+//! API endpoints with cluster-wide views: problems, recent activity, message counts and connected clients.
 
 use ordo_client::proto;
 use ordo_model::activity::Activity;

@@ -1,7 +1,8 @@
-//! Refuses the parts of a request that its operation would not read.
+//! Middleware that refuses a request with a query string, header or body that the handler would ignore.
 //!
-//! A handler sees only what it extracts. `?dry_run=true` on a call that expects `dry_run` in its body would be ignored,
-//! and the change made. The OpenAPI document says what each operation takes.
+//! A handler sees only what it extracts. Without this check, `?dry_run=true` on a call that expects `dry_run` in the
+//! body would be ignored, and the change would be made. The inputs of each operation are taken from the OpenAPI
+//! document.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,18 +17,18 @@ use serde_json::Value;
 use crate::body;
 use crate::problem::Problem;
 
-/// The header that every operation takes.
+/// The header with the reason for the audit trail, which every operation accepts.
 const WHY: &str = "ordo-why";
-/// Some clients send this with every call.
+/// Some clients send this body with every call, so operations without a body tolerate it.
 const EMPTY_OBJECT: &[u8] = b"{}";
 
-/// What each operation takes, by its path and its method in lower case.
+/// The inputs that each API operation accepts, keyed by (path, lowercase HTTP method).
 pub(super) struct Operations(HashMap<(String, String), Takes>);
 
 struct Takes {
     query: bool,
     body: bool,
-    /// In lower case.
+    /// The names of the headers that the operation accepts, in lower case.
     headers: Vec<String>,
 }
 
@@ -58,10 +59,11 @@ impl Takes {
         }
     }
 
-    /// Refuses a header that is meant for Ordo, but misspelt or of another operation.
+    /// Refuses a misspelling of an accepted header, such as `X-Idempotency-Key`, and any `Ordo-` header that this
+    /// operation does not accept.
     fn check_headers(&self, headers: &HeaderMap) -> Result<(), Problem> {
         let takes = |name: &str| self.headers.iter().any(|header| header == name);
-        // The webhook of another cluster describes its delivery in headers of its own.
+        // A webhook from another Ordo cluster describes its delivery in `Ordo-` headers, which must not be refused.
         let is_webhook = headers.contains_key("webhook-id");
         for name in headers
             .keys()
@@ -90,7 +92,8 @@ pub(super) async fn refuse(
 ) -> Result<Response, Problem> {
     let method = request.method().as_str().to_ascii_lowercase();
     if let Some(takes) = operations.0.get(&(path.as_str().to_owned(), method)) {
-        // A read changes nothing, so it may have a cache buster, or headers that a client sets for all calls.
+        // Check the headers and query string only for changes. A read is harmless, so it may carry a cache-busting
+        // parameter, or headers that a client sets on all calls.
         let is_change = !request.method().is_safe();
         if is_change {
             takes.check_headers(request.headers())?;

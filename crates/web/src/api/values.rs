@@ -1,4 +1,4 @@
-//! Values that several requests have, and their conversion to the protocol.
+//! Fields that several API requests share, and their conversion to the types of the gRPC protocol.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,10 +14,12 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::problem::Problem;
 
-/// Most calls to the cluster for one page of a search. Each does a bounded amount of work.
+/// Maximum number of calls to the cluster for one page of search results. Each call does a bounded amount of work, so a
+/// page may need several.
 pub(super) const CALLS_PER_PAGE: usize = 5;
 
-/// An optional condition. The protocol reads an empty text as none, which would widen a change.
+/// Converts an optional filter field to the protocol's form, in which an empty string means "no filter". Refuses an
+/// explicitly empty value, which would otherwise widen a change unnoticed.
 pub(super) fn condition(field: &str, text: Option<String>) -> Result<String, Problem> {
     match text.as_deref() {
         Some("") => Err(Problem::invalid(
@@ -69,7 +71,8 @@ fn given_names<'de, D: Deserializer<'de>>(
     distinct_names(from).map(Some)
 }
 
-/// Reads an object of texts. A map alone would keep only the last value of a name that is given twice.
+/// Deserializes a JSON object of strings, and refuses duplicate names. A plain map would silently keep the last value
+/// of a repeated name.
 pub(super) fn distinct_names<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
@@ -115,7 +118,8 @@ pub(super) fn edit(edit: Option<ContentsEdit>) -> Result<Option<proto::MessageEd
     }))
 }
 
-/// Reads the fields `payload` and `payload_base64` of the object `field`.
+/// Returns the payload of a request, given as exactly one of `text` and `base64`. `field` names the enclosing JSON
+/// object in errors.
 pub(super) fn payload(
     field: &str,
     text: Option<String>,
@@ -143,7 +147,7 @@ pub(super) fn headers(pairs: impl IntoIterator<Item = (String, String)>) -> Vec<
         .collect()
 }
 
-/// Reads a key: text, or `hex:` and digits. An absent one is empty.
+/// Parses a message key, given as text or as `hex:` followed by hexadecimal digits. `None` becomes the empty key.
 pub(super) fn key(field: &str, text: Option<&str>) -> Result<Bytes, Problem> {
     let key = text.map_or(Ok(Bytes::new()), values::key);
     key.map_err(|text| Problem::invalid(field, text))
@@ -154,14 +158,14 @@ fn uuid(field: &str, text: &str) -> Result<Uuid, Problem> {
         .map_err(|_| Problem::invalid(field, "expected a UUID"))
 }
 
-/// Reads a UUID as the protocol carries it. An absent one is empty.
+/// Parses a UUID into the 16 bytes that the protocol carries. `None` becomes empty bytes.
 pub(super) fn id(field: &str, text: Option<&str>) -> Result<Bytes, Problem> {
     let id = text.map(|text| uuid(field, text)).transpose()?;
     Ok(id.map_or_else(Bytes::new, |id| Bytes::from_owner(id.into_bytes())))
 }
 
-/// The prefix of the interfaces that a change is for. An empty prefix is usually a variable that is not set, so changing
-/// everything takes `all`.
+/// Returns the name prefix of the interfaces that a bulk change applies to; empty for all interfaces. An empty prefix
+/// in a request usually comes from an unset variable, so it is refused, and changing everything requires `all`.
 pub(super) fn prefix(prefix: Option<String>, all: bool) -> Result<String, Problem> {
     match (prefix, all) {
         (None, true) => Ok(String::new()),
@@ -173,7 +177,8 @@ pub(super) fn prefix(prefix: Option<String>, all: bool) -> Result<String, Proble
     }
 }
 
-/// The interface, or else the prefix, that a change is for.
+/// Returns the scope of a change as (interface name, name prefix). The request must give exactly one of an interface, a
+/// prefix and `all`. The unused member is empty, and both are empty for `all`.
 pub(super) fn scope(
     interface: Option<String>,
     begins: Option<String>,
@@ -189,7 +194,7 @@ pub(super) fn scope(
     }
 }
 
-/// Converts the items of a list.
+/// Converts each item of a list with `From`.
 pub(super) fn list<T, U: From<T>>(items: Vec<T>) -> Vec<U> {
     items.into_iter().map(U::from).collect()
 }

@@ -1,4 +1,4 @@
-//! Outcomes of messages, as server-sent events.
+//! The API endpoint that streams the outcomes of messages as server-sent events.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use super::extract::{Query, header};
 use crate::app::App;
 use crate::problem::Problem;
 
-/// Most watches at once: a quarter of the server's connections.
+/// Maximum number of concurrent watch streams: a quarter of the server's connection limit.
 const WATCHES_MAX: usize = 128;
-/// While no node answers, a comment is sent this often, so that proxies keep the connection.
+/// While no node responds, the stream sends an SSE comment at this interval, so that proxies keep the connection open.
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
 
 pub(super) fn routes() -> OpenApiRouter<App> {
@@ -70,7 +70,8 @@ async fn watch(
     let mut watch = caller
         .cluster
         .watch(&query.prefix, &after.unwrap_or(query.after));
-    // The response waits for a node's first answer, so that a refusal has its status, and no later event is missed.
+    // Delay the HTTP response until a node has answered. A refusal then gets the proper HTTP status, and the client
+    // misses no event that happens after the response begins.
     let first = timeout(caller.app.config.timeout, watch.advance()).await;
     let first = first.map_err(|_| {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no node responded in time")
@@ -89,7 +90,7 @@ async fn watch(
     };
     let later = stream::unfold(Some((watch, place)), next_frame).take_until(end);
     let frames = stream::iter([first]).chain(later).map(Ok::<_, Infallible>);
-    // The second header keeps nginx from buffering the stream.
+    // `x-accel-buffering` keeps nginx from buffering the stream.
     let head = [
         ("content-type", "text/event-stream"),
         ("x-accel-buffering", "no"),
@@ -97,7 +98,7 @@ async fn watch(
     Ok((head, Body::from_stream(frames)).into_response())
 }
 
-/// A watch with its place; `None` after an error.
+/// The state of an event stream: the watch and its permit under `WATCHES_MAX`, or `None` after an error.
 type Open = Option<(Watch, OwnedSemaphorePermit)>;
 
 async fn next_frame(mut open: Open) -> Option<(String, Open)> {

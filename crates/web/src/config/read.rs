@@ -1,4 +1,4 @@
-//! The keys of the configuration file, with their types.
+//! Parses and validates the keys of the configuration file.
 
 use std::time::Duration;
 

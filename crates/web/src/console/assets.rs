@@ -1,4 +1,4 @@
-//! The style sheets, the scripts and the icon, which are part of the program.
+//! The console's style sheets, scripts and icon, which are embedded in the binary.
 
 use std::sync::LazyLock;
 
@@ -12,7 +12,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 
-/// Name, media type and content.
+/// Each asset as (file name, media type, content).
 const ASSETS: &[(&str, &str, &str)] = &[
     ("browse.css", CSS, include_str!("../../assets/browse.css")),
     ("browse.js", SCRIPT, include_str!("../../assets/browse.js")),
@@ -30,7 +30,8 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("icon.svg", SVG, include_str!("../../assets/icon.svg")),
 ];
 
-/// A query that changes with the assets, so that browsers can keep them until an upgrade.
+/// A cache-busting query string with a hash of all assets, so that browsers can cache the assets until an upgrade
+/// changes them.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let contents = ASSETS.iter().map(|(_, _, content)| content);
     let hash = contents.fold(Sha256::new(), Sha256::chain_update);
@@ -45,7 +46,8 @@ pub(super) async fn serve(Path(name): Path<String>, uri: Uri) -> Response {
     let Some((_, media_type, content)) = ASSETS.iter().find(|(known, ..)| *known == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    // Behind a load balancer, a page of another version may ask for its own assets.
+    // Allow caching only if the URL has this server's asset version. Behind a load balancer, the request may come from
+    // a page of another version, which expects different content.
     let caching = if uri.query() == Some(VERSION.as_str()) {
         "public, max-age=31536000, immutable"
     } else {

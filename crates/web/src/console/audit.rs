@@ -1,4 +1,4 @@
-//! The audit trail, newest first.
+//! The console page that lists the audit trail, newest first, and its CSV export.
 
 use axum::http::Uri;
 use axum::response::Response;
@@ -13,7 +13,8 @@ use super::{Failure, Page, parse_query, respond};
 use crate::places;
 use crate::session::Visitor;
 
-/// A call examines a bounded number of rows, so a rare match may take several.
+/// Maximum number of calls to the cluster for one page. Each call examines a bounded number of audit rows, so a filter
+/// that rarely matches may need several calls.
 const PAGE_CALLS_MAX: usize = 3;
 const EXPORT_CALLS_MAX: usize = 200;
 const EXPORT_ROWS_MAX: u32 = 50_000;
@@ -31,7 +32,7 @@ struct Query {
 #[derive(Default)]
 struct Found {
     rows: Vec<AuditRow>,
-    /// The `before` that continues the list, unless it has ended.
+    /// The `before` parameter for the next page of older rows; `None` at the end of the list.
     older: Option<u64>,
     retention_days: u32,
 }

@@ -1,4 +1,5 @@
-//! The geometry of the overview's charts, which `chart.html` draws as SVG. Positions are percentages of the plot.
+//! Computes the geometry of the overview page's charts, which `chart.html` draws as SVG. Positions are percentages of
+//! the plot area.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use super::filters::{number, rate, span};
 
 const MINUTE_MS: u64 = 60_000;
 
-/// The minutes that a chart may span, each with the minutes between its ticks.
+/// The time spans that a chart may cover, as (span in minutes, minutes between ticks).
 const WINDOWS: [(u64, u64); 6] = [(5, 1), (10, 2), (15, 3), (20, 5), (30, 5), (60, 15)];
 
-/// Samples are merged into this many columns.
+/// Number of equal time buckets, called columns, into which a chart merges the samples.
 const COLUMNS: u64 = 60;
 
 #[derive(Serialize)]
@@ -29,7 +30,7 @@ pub(super) struct Chart {
 #[derive(Serialize)]
 struct Line {
     name: &'static str,
-    /// Empty if there is no value.
+    /// The SVG path data of the line; empty if the series has no values.
     path: String,
     area: String,
     latest: String,
@@ -49,7 +50,7 @@ struct TimeTick {
     label: String,
 }
 
-/// The strip around one point in time, and what pointing at it shows.
+/// The hover area of one time bucket in a chart, with the text of its tooltip.
 #[derive(Serialize)]
 struct Column {
     from: String,
@@ -66,7 +67,8 @@ enum Measure {
 
 type Series = (&'static str, fn(&ActivitySample) -> Option<f64>);
 
-/// The samples by column. Columns are aligned with the clock, so that lines keep their shape as they move.
+/// The activity samples of a chart's time span, grouped into time buckets (columns). Buckets are aligned to the wall
+/// clock, so that the lines keep their shape as the chart scrolls.
 struct Window<'a> {
     minutes: u64,
     tick_ms: u64,
@@ -76,7 +78,7 @@ struct Window<'a> {
     latest: &'a ActivitySample,
 }
 
-/// Throughput, backlog and latency; nothing without samples.
+/// Builds the throughput, backlog and latency charts. Returns no charts if there are no samples.
 pub(super) fn charts(samples: &[ActivitySample]) -> Vec<Chart> {
     let Some(window) = Window::of(samples) else {
         return Vec::new();
@@ -109,7 +111,7 @@ impl Measure {
         }
     }
 
-    /// One value for a column: the mean of rates, and the worst of the others.
+    /// Merges the values of one time bucket: the mean for rates, and the maximum for counts and latencies.
     fn merge(self, values: &[f64]) -> Option<f64> {
         let worst = values.iter().copied().reduce(f64::max)?;
         Some(match self {
@@ -128,7 +130,7 @@ impl Measure {
         }
     }
 
-    /// The top of an axis that holds `peak`, and the ticks on it.
+    /// Returns a round upper bound for the y axis that is at least `peak`, and the axis ticks.
     fn axis(self, peak: f64) -> (f64, Vec<Tick>) {
         let (unit, suffix) = match (self, peak) {
             (Self::Latency, 7.2e6..) => (3.6e6, " h"),
@@ -228,7 +230,8 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// The line through the points, and the area under it. Both have a gap where two or more columns have no value.
+    /// Returns the SVG path data of the line through `points` and of the area under the line. Both have a gap where two
+    /// or more consecutive columns have no value.
     fn paths(&self, points: &BTreeMap<u64, f64>, top: f64) -> (String, String) {
         let points: Vec<(u64, f64)> = points.iter().map(|(at, value)| (*at, *value)).collect();
         let mut path = String::new();
@@ -238,7 +241,7 @@ impl<'a> Window<'a> {
                 format!("{:.1} {:.1}", self.x(*column), 100.0 - 100.0 * value / top)
             });
             let line = corners.collect::<Vec<_>>().join("L");
-            // A segment without length makes a single point visible.
+            // `h0` adds a zero-length segment, which makes an isolated point visible.
             path += &format!("M{line}h0");
             area += &format!("M{line}V100H{:.1}z", self.x(run[0].0));
         }
@@ -257,7 +260,7 @@ impl<'a> Window<'a> {
     }
 }
 
-/// The time of day in UTC.
+/// Formats the time of day in UTC as `HH:MM:SS`.
 fn clock(unix_ms: u64) -> String {
     let seconds = unix_ms / 1_000 % 86_400;
     let hour = seconds / 3_600;

@@ -1,4 +1,4 @@
-//! The page about connected workers and consumers.
+//! The console page that lists the connected workers and consumers.
 
 use axum::http::Uri;
 use axum::response::Response;

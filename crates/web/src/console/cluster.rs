@@ -1,4 +1,4 @@
-//! The page about the nodes.
+//! The console page that shows the cluster's nodes.
 
 use axum::response::Response;
 use ordo_client::proto::Role;

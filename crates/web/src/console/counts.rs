@@ -1,4 +1,4 @@
-//! The chart of messages by day or hour.
+//! The console page that charts message counts by day or hour, and its CSV export.
 
 use axum::http::Uri;
 use axum::response::Response;
@@ -15,7 +15,7 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let query: CountQuery = parse_query(uri)?;
-    // Without a zone, the script loads the page again with that of the browser.
+    // Skip the counting if the URL has no time zone: the page's script then reloads the page with the browser's zone.
     let counts = if query.zone.is_empty() {
         None
     } else {

@@ -1,4 +1,4 @@
-//! CSV exports.
+//! Builds the console's CSV exports and their download responses.
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
@@ -8,14 +8,14 @@ use ordo_model::spreadsheet::{Format, Sheet};
 use super::{Failure, respond};
 use crate::session::Visitor;
 
-/// A file to download, built in memory. The caller bounds its rows.
+/// A CSV file for download. The file is built in memory, so the caller must limit the number of rows.
 pub(crate) struct Csv {
     name: &'static str,
     sheet: Sheet,
 }
 
 impl Csv {
-    /// Starts the file `NAME.csv`.
+    /// Creates a file named `{name}.csv`, with `columns` as the header row.
     pub(crate) fn new(name: &'static str, columns: &[&str]) -> Self {
         let sheet = Sheet::new(columns);
         Self { name, sheet }
@@ -32,7 +32,7 @@ impl IntoResponse for Csv {
     }
 }
 
-/// Sends a file whose name has the format's extension.
+/// Builds a response that downloads `bytes` as a file called `name` plus the extension of `format`.
 pub(crate) fn attachment(name: &str, format: Format, bytes: Vec<u8>) -> Response {
     let disposition = format!("attachment; filename=\"{name}.{}\"", format.extension());
     let headers = [
@@ -42,7 +42,7 @@ pub(crate) fn attachment(name: &str, format: Format, bytes: Vec<u8>) -> Response
     (headers, bytes).into_response()
 }
 
-/// Sends a file, or the page that says why there is none.
+/// Responds with the CSV file, or with an error page if the export failed.
 pub(crate) fn download(visitor: &Visitor, file: Result<Csv, Failure>) -> Response {
     match file {
         Ok(file) => file.into_response(),

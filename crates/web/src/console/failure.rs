@@ -1,4 +1,4 @@
-//! The page that says why another one cannot be shown.
+//! The console's error page.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -8,20 +8,22 @@ use serde_json::json;
 use super::Page;
 use crate::problem::Problem;
 
-/// Why a page cannot be shown. As a response by itself, it has no navigation.
+/// An error that prevents a console page from being shown. Used directly as a response, it renders an error page
+/// without the navigation.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     status: StatusCode,
     title: &'static str,
     detail: String,
-    /// The browser asks again until it gets something else.
+    /// True if the error is transient, so the browser should keep reloading the page until the error is gone.
     retry: bool,
-    /// The label and address of the page that helps.
+    /// A link to a page that helps with the error, as (label, URL).
     link: Option<(&'static str, &'static str)>,
 }
 
 impl Failure {
-    /// `detail` says what happened, and what to do.
+    /// Creates a failure whose title and retry behavior follow from `status`. `detail` tells the user what happened and
+    /// what to do.
     pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let (title, retry) = match status.as_u16() {
             400 | 413 | 415 | 422 => ("This request is not valid", false),
@@ -72,7 +74,8 @@ impl Failure {
         }
     }
 
-    /// For the response to a form, which the browser must not send again by itself.
+    /// Turns off the error page's automatic reload. Needed for the response to a form, which the browser must not
+    /// resubmit automatically.
     pub(crate) fn no_retry(self) -> Self {
         Self {
             retry: false,

@@ -1,4 +1,4 @@
-//! The filters and functions that templates format values and build links with.
+//! The template filters and functions that format values and build links.
 
 use minijinja::value::Kwargs;
 use minijinja::{Environment, Error, Value};
@@ -39,12 +39,13 @@ pub(crate) fn number(value: u64) -> String {
     text
 }
 
-/// Like [`ordo_wire::units::counted`], with thousands separators.
+/// Formats a count with its noun, such as "1,200 messages". Like [`ordo_wire::units::counted`], but with thousands
+/// separators.
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(count), plural(count))
 }
 
-/// Formats a rate with decimals only where they matter.
+/// Formats a rate, with up to two decimals below about 10 and as a whole number above.
 pub(super) fn rate(value: f64) -> String {
     match value {
         ..0.005 => "0".to_owned(),
@@ -53,7 +54,8 @@ pub(super) fn rate(value: f64) -> String {
     }
 }
 
-/// Formats milliseconds like the command line, without parts that are zero.
+/// Formats a duration in milliseconds as the CLI does, but omits a trailing unit that is zero: "5 min 0 s" becomes "5
+/// min".
 pub(super) fn span(ms: u64) -> String {
     let text = ordo_model::span(ms).replace(".0 s", " s");
     let zeros = [" 0 s", " 0 min", " 0 h"];
@@ -77,7 +79,7 @@ fn ago(unix_ms: u64, now_ms: u64) -> String {
     }
 }
 
-/// Builds an address within the console. Parameters with an empty value are left out.
+/// Builds a console URL from a path and query parameters. Parameters with an empty value are omitted.
 pub(crate) fn link(path: &str, parameters: &[(&str, &str)]) -> String {
     let given = parameters.iter().filter(|(_, value)| !value.is_empty());
     match Serializer::new(String::new()).extend_pairs(given).finish() {
@@ -86,7 +88,7 @@ pub(crate) fn link(path: &str, parameters: &[(&str, &str)]) -> String {
     }
 }
 
-/// [`link`] for templates, which also leaves out `none` and `false`.
+/// The template version of [`link`], which also omits parameters whose value is `none` or `false`.
 fn url(path: &str, parameters: Kwargs) -> Result<String, Error> {
     let mut texts = Vec::new();
     for name in parameters.args() {
@@ -104,7 +106,7 @@ fn url(path: &str, parameters: Kwargs) -> Result<String, Error> {
     Ok(link(path, &pairs))
 }
 
-/// The command that prints a message's payload.
+/// Returns the CLI command that prints a message's payload.
 fn read_command(interface: &str, sequence: u64, destination: &str, part: Option<&str>) -> String {
     let mut options = command::option("destination", destination);
     if let Some(part @ ("original" | "reply")) = part {

@@ -1,4 +1,4 @@
-//! Icons, as paths that are stroked on a grid of 16 by 16.
+//! The console's icons, as SVG paths that are stroked on a 16 by 16 grid.
 
 const ICONS: &[(&str, &str)] = &[
     ("overview", "M1.5 8.5h3l2-5.5 3 10 2-4.5h3"),
@@ -67,7 +67,8 @@ const ICONS: &[(&str, &str)] = &[
 
 const INFO: &str = "M8 1.75a6.25 6.25 0 1 0 0 12.5 6.25 6.25 0 0 0 0-12.5zM8 7.5V11M8 5v.1";
 
-/// The path of an icon. Any other name, such as the tones `info` and `neutral`, gets the sign for information.
+/// Returns the SVG path data of the icon `name`. Unknown names, such as the color tones `info` and `neutral`, get the
+/// information icon.
 pub(super) fn path(name: &str) -> &'static str {
     let icon = ICONS.iter().find(|(known, _)| *known == name);
     icon.map_or(INFO, |(_, path)| path)

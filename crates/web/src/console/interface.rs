@@ -1,4 +1,5 @@
-//! The page about one interface: its pipeline, what it waits for, its destinations, settings and recent messages.
+//! The console page about one interface: the pipeline, what blocks progress, the destinations, the settings and recent
+//! messages.
 
 use axum::http::Uri;
 use axum::response::Response;
@@ -23,7 +24,7 @@ struct Query {
     name: String,
 }
 
-/// What is wrong at one place of the pipeline.
+/// A badge that shows a problem at one step of the pipeline diagram.
 #[derive(Debug, PartialEq, Serialize)]
 struct Mark {
     tone: &'static str,
@@ -44,7 +45,7 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let Query { name } = parse_query(uri)?;
-    // The page shows no contents, so looking at it leaves no audit rows.
+    // The page shows no message contents, so request none. Viewing the page then writes no audit rows.
     let admin = visitor.admin().without_contents();
     let (pipeline, why) = tokio::try_join!(admin.pipeline(&name), admin.explain_interface(&name))?;
     let last = pipeline
@@ -109,7 +110,8 @@ fn page(
     Page::new("interface.html", values).section("interfaces")
 }
 
-/// The worst problem that holds up messages at a place. `problems` has the worst first.
+/// Returns the badge for the most severe problem that blocks messages at `place`, if any. `problems` must be sorted
+/// with the most severe first.
 fn mark(problems: &[Problem], place: Place) -> Option<Mark> {
     let problem = problems
         .iter()

@@ -1,4 +1,4 @@
-//! The list of interfaces, which the leader filters, sorts and pages.
+//! The console page that lists interfaces, and its CSV export. The leader does the filtering, sorting and pagination.
 
 use axum::http::Uri;
 use axum::response::Response;
@@ -14,7 +14,7 @@ use crate::session::Visitor;
 
 const EXPORT_ROWS_MAX: usize = 100_000;
 
-/// The values of `state`, and their labels.
+/// The filter tabs above the list, as (value of the `state` parameter, label).
 const TABS: [(&str, &str); 11] = [
     ("", "All"),
     ("troubled", "Needs attention"),
@@ -29,7 +29,7 @@ const TABS: [(&str, &str); 11] = [
     ("healthy", "Healthy"),
 ];
 
-/// The values of `sort`, and the labels of their columns.
+/// The sortable columns, as (value of the `sort` parameter, column heading).
 const COLUMNS: [(&str, &str); 8] = [
     ("name", "Name"),
     ("severity", "State"),
@@ -79,7 +79,7 @@ struct Row {
     last_delivered_ms: u64,
     forwarding: bool,
     first_sequence: u64,
-    /// When its oldest operator hold began; `None` without one.
+    /// When the interface's oldest operator hold began, in Unix milliseconds; `None` if there is no such hold.
     operator_hold_ms: Option<u64>,
 }
 
@@ -186,14 +186,14 @@ async fn file(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
             csv::time(row.operator_hold_ms.unwrap_or(0)),
             row.parked.to_string(),
         ]);
-        // An export must not hold up other requests.
+        // Yield to the runtime periodically, so that a large export does not delay other requests.
         tokio::task::coop::consume_budget().await;
     }
     Ok(file)
 }
 
 impl Query {
-    /// Without a choice, the interfaces in the worst state come first.
+    /// Returns the sort column. The default is severity, which lists the interfaces in the worst state first.
     fn sort(&self) -> &str {
         match self.sort.as_str() {
             "" => "severity",
@@ -280,7 +280,7 @@ impl From<proto::InterfaceStatus> for Row {
             name: status.interface.name,
             tone,
             state,
-            // A problem has at most one of the two.
+            // A problem has either a stage or a destination, never both, so concatenating yields whichever is set.
             place: problem.stage + &problem.destination,
             reason: problem.reason,
             problems: status.problems,

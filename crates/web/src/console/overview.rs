@@ -1,4 +1,4 @@
-//! The overview, and the cluster's health in the top bar.
+//! The console's overview page, and the health indicator in the top bar.
 
 use axum::response::{IntoResponse, Response};
 use ordo_client::proto::{ActivitySample, Role};
@@ -12,7 +12,7 @@ use super::problems::{MayOperate, ProblemView};
 use super::{Failure, Page, chart, number, respond};
 use crate::session::Visitor;
 
-/// The state of the cluster in a few words.
+/// A short summary of the cluster's health, such as "2 warnings", with the color tone for displaying it.
 #[derive(Serialize)]
 struct Health {
     tone: &'static str,
@@ -23,7 +23,8 @@ pub(super) async fn show(visitor: Visitor) -> Response {
     respond(&visitor, load(&visitor).await)
 }
 
-/// The part of the top bar that the script fetches, so that no other page waits for it.
+/// Serves the top bar's health indicator as an HTML fragment. A script fetches the fragment separately, so that pages
+/// do not wait for the health query.
 pub(super) async fn health(visitor: Visitor) -> Response {
     let attention = attention::fetch(&visitor.admin(), "").await;
     health_page(attention.ok().as_ref()).into_response()
@@ -71,7 +72,8 @@ fn page(
     Page::new("overview.html", values).section("overview")
 }
 
-/// The nodes' modes and earliest expiries; null if no node reports them.
+/// Summarizes the nodes' access and TLS modes, and the days until the first certificate and the first CA expire.
+/// Returns null if no node reports security settings.
 fn security(status: &Status) -> serde_json::Value {
     let nodes = || {
         status

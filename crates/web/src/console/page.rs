@@ -1,4 +1,4 @@
-//! A template with its values, and the frame around it.
+//! Renders a console page: a template with its values, inside the frame of sidebar and top bar.
 
 use axum::http::{StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Response};
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::{Failure, templates};
 use crate::session::Visitor;
 
-/// A page that is ready to be rendered. As a response by itself, it has no navigation.
+/// A template and its values, ready to be rendered. Used directly as a response, the page has no sidebar or top bar.
 pub(crate) struct Page {
     template: &'static str,
     section: &'static str,
@@ -19,7 +19,7 @@ pub(crate) struct Page {
     values: Value,
 }
 
-/// What the sidebar and the top bar show.
+/// The template values for the sidebar and the top bar that surround every page.
 #[derive(Serialize)]
 pub(super) struct Frame<'a> {
     pub(super) name: &'a str,
@@ -38,7 +38,7 @@ pub(super) struct Entry {
     section: &'static str,
     label: &'static str,
     path: &'static str,
-    /// Pressed after `g`.
+    /// The keyboard shortcut: pressing `g` and then this key opens the link.
     key: char,
 }
 
@@ -64,7 +64,8 @@ pub(super) static NAVIGATION: [Entry; 9] = [
 ];
 
 impl Page {
-    /// The fields of `values` become the template's variables. `frame`, `section` and `version` are taken.
+    /// Creates a page whose template variables are the fields of `values`. The names `frame`, `section` and `version`
+    /// are reserved.
     pub(crate) fn new(template: &'static str, values: impl Serialize) -> Self {
         Self {
             template,
@@ -74,7 +75,7 @@ impl Page {
         }
     }
 
-    /// Marks a link of the sidebar as the current one.
+    /// Selects the sidebar link that is highlighted as the current section.
     pub(crate) fn section(self, section: &'static str) -> Self {
         Self { section, ..self }
     }
@@ -83,7 +84,7 @@ impl Page {
         Self { status, ..self }
     }
 
-    /// Renders it inside the navigation.
+    /// Renders the page with the sidebar and top bar for `visitor`.
     pub(crate) fn render(self, visitor: &Visitor) -> Response {
         self.response(Some(&Frame::of(visitor)))
     }
@@ -98,7 +99,7 @@ impl Page {
         match self.html(frame) {
             Ok(html) => (self.status, Html(html)).into_response(),
             Err(error) => {
-                // The error's own text may quote a value.
+                // Log only the error's location and kind, because the error message may quote a template value.
                 let template = error.name();
                 let line = error.line();
                 let kind = error.kind();
@@ -150,12 +151,12 @@ fn role_text(grant: &RoleGrant) -> String {
     }
 }
 
-/// Renders a page, or why there is none, inside the navigation.
+/// Renders `page`, or an error page if loading it failed, with the sidebar and top bar.
 pub(crate) fn respond(visitor: &Visitor, page: Result<Page, Failure>) -> Response {
     page.unwrap_or_else(Failure::into_page).render(visitor)
 }
 
-/// Parses the query of an address. A parameter that is empty, as a form sends it, counts as absent.
+/// Parses the query string of `uri`. Empty parameters, which forms send for blank fields, count as absent.
 pub(crate) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Failure> {
     let pairs = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
     let query = url::form_urlencoded::Serializer::new(String::new())

@@ -1,22 +1,23 @@
-//! Where a page is in a list that is paged by offset.
+//! Pagination for lists that are paged by offset.
 
 use serde::Serialize;
 
 use super::number;
 
-/// Rows on a page.
+/// Number of rows on one page of a list.
 pub(super) const PAGE_ROWS: u32 = 50;
 
 #[derive(Serialize)]
 pub(super) struct Paging {
     pub(super) summary: String,
-    /// The offsets of the pages before and after.
+    /// The offset of the previous page; `None` on the first page.
     pub(super) previous: Option<u64>,
+    /// The offset of the next page; `None` on the last page.
     pub(super) next: Option<u64>,
 }
 
 impl Paging {
-    /// For the page with the rows from `offset` up to `end`.
+    /// Computes the pagination for the page that shows the rows `offset..end` out of `total`.
     pub(super) fn new(offset: u64, end: u64, total: u64) -> Self {
         let summary = if offset < end {
             format!(

@@ -1,11 +1,11 @@
-//! Problems as the pages show them, each with the buttons that lead to its fix.
+//! Prepares problems for display in the console, each with buttons that lead to a fix.
 
 use ordo_model::attention::{Problem, Severity};
 use serde::Serialize;
 
 use super::link;
 
-/// Says whether the visitor is an operator of an interface.
+/// A predicate that takes an interface name and returns true if the user has the role `operator` on that interface.
 pub(super) type MayOperate<'a> = &'a dyn Fn(&str) -> bool;
 
 #[derive(Serialize)]
@@ -21,7 +21,7 @@ pub(super) struct ProblemView {
 struct Button {
     label: &'static str,
     href: String,
-    /// It leads to the preview of a change.
+    /// True if the button leads to the preview of a change, rather than to a read-only page.
     changes: bool,
 }
 
@@ -55,7 +55,8 @@ pub(super) const fn tone(severity: Severity) -> &'static str {
     }
 }
 
-/// The kind of a problem in a word or two, for a badge next to its place.
+/// Returns a short label for the problem's kind, such as "Message held". The label is shown in a badge next to the
+/// affected stage or destination.
 pub(super) fn label(problem: &Problem) -> String {
     let kind = match problem.kind.as_str() {
         "head_held" => "message held",
@@ -76,7 +77,8 @@ pub(super) fn label(problem: &Problem) -> String {
     capitalized(&kind.replace('_', " "))
 }
 
-/// The sentence without the waiting messages and the reason, which have lines of their own.
+/// Returns the problem's description without the reason and the number of waiting messages, which the page shows on
+/// separate lines.
 fn headline(problem: &Problem) -> String {
     let sentence = problem.sentence.as_str();
     if problem.interfaces == 0 {

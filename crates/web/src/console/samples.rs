@@ -1,4 +1,4 @@
-//! Responses of the nodes for the pages' tests, with markup in their texts.
+//! Sample node responses for tests of the console's pages. Their texts contain HTML markup, to test escaping.
 
 use ordo_client::proto::{self, ProblemKind};
 use ordo_model::Status;
@@ -27,13 +27,13 @@ pub(super) fn problem(kind: ProblemKind, interfaces: u64) -> proto::Problem {
     }
 }
 
-/// A problem of every kind.
+/// Returns one problem of every kind, each affecting `interfaces` interfaces.
 pub(super) fn problems(interfaces: u64) -> Vec<proto::Problem> {
     let kinds = (0..).map_while(|number: i32| ProblemKind::try_from(number).ok());
     kinds.map(|kind| problem(kind, interfaces)).collect()
 }
 
-/// An interface with one stage, and one destination that is held.
+/// Returns an interface with one stage and one held destination.
 pub(super) fn interface() -> proto::Interface {
     let config = proto::InterfaceConfig {
         stages: vec![proto::StageConfig {
@@ -69,7 +69,7 @@ pub(super) fn interface() -> proto::Interface {
     }
 }
 
-/// Three nodes, of which the first answers and the others do not.
+/// Returns the status of a three-node cluster in which only the first node responds.
 pub(super) fn status(has_leader: bool) -> Status {
     let node = |node_id: u64| proto::Node {
         node_id,

@@ -1,4 +1,4 @@
-//! The templates, which are part of the program.
+//! The console's HTML templates, which are embedded in the binary.
 
 use std::sync::LazyLock;
 
@@ -52,7 +52,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.set_syntax(syntax.expect("the delimiters are the default ones"));
     environment.set_auto_escape_callback(|_| AutoEscape::Html);
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
-    // With debug information, an error would carry the page's values into the log.
+    // With debug information, a template error would write the page's values, which may be patient data, to the log.
     environment.set_debug(false);
     environment.set_formatter(|out, state, value| {
         if value.is_none() {
@@ -70,7 +70,8 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment
 });
 
-/// Renders a template. Control and bidirectional characters become visible escapes, by whatever way they got there.
+/// Renders a template. Control and bidirectional characters are replaced with visible escapes in the finished HTML, so
+/// that no value can bypass the replacement.
 pub(super) fn render(name: &str, context: Value) -> Result<String, Error> {
     let html = ENVIRONMENT.get_template(name)?.render(context)?;
     Ok(escape::layout(&html).into_owned())

@@ -1,12 +1,12 @@
-//! Rendering pages in tests.
+//! Helpers that render console pages in tests.
 
 use super::Page;
 use super::page::{Frame, NAVIGATION};
 
-/// A text that would end an attribute and start an element if it were not escaped.
+/// A string that would close an HTML attribute and open an element if it were not escaped.
 pub(crate) const MARKUP: &str = "\"'><injected a=b>&";
 
-/// Renders a page inside the navigation, and checks that every [`MARKUP`] in it stayed text.
+/// Renders a page with the sidebar and top bar, and asserts that every [`MARKUP`] in the page was escaped.
 #[track_caller]
 pub(crate) fn render(page: Page) -> String {
     let name = format!("{MARKUP}\u{202e}\x1b");

@@ -1,11 +1,13 @@
-//! Reads what the component `time_field` submits. A time always has its zone, so it names one instant.
+//! Parses the times that users type into the template macro `time_field`. A time must include a time zone, so that it
+//! is unambiguous.
 
 use super::Failure;
 
-/// Characters of a wrong value that an error repeats.
+/// Maximum number of characters of an invalid value that the error message quotes.
 const QUOTED_MAX: usize = 64;
 
-/// Milliseconds since 1970 of a time as pages show it, or as in RFC 3339; 0 for an empty field.
+/// Parses a time, in the console's display format or in RFC 3339, into Unix milliseconds. Returns 0 for an empty field.
+/// `label` names the field in the error.
 pub(crate) fn typed_time(label: &str, text: &str) -> Result<u64, Failure> {
     if text.trim().is_empty() {
         return Ok(0);
@@ -19,7 +21,7 @@ pub(crate) fn typed_time(label: &str, text: &str) -> Result<u64, Failure> {
     })
 }
 
-/// `None` unless the whole text is a time after 1970 with its zone.
+/// Parses a time into Unix milliseconds. Returns `None` unless the whole text is a time after 1970 with a time zone.
 pub(super) fn instant(text: &str) -> Option<u64> {
     ordo_model::parse_time(text).filter(|unix_ms| *unix_ms > 0)
 }

@@ -1,7 +1,9 @@
-//! Changes: each is first a preview, which the session keeps under an id, and is then executed at most once.
+//! Actions: the changes that an operator makes through the console. Each action is first previewed and stored in the
+//! session under an id, and is then executed at most once.
 //!
-//! A link prepares an [`Action`] and redirects to its review page. That page shows the preview until the form is
-//! submitted, and the result from then on. So a reload, the back button or a double click cannot act again.
+//! Following an action's link creates a [`PreparedAction`] and redirects to the review page. That page shows the
+//! preview until the form is submitted, and the result from then on. A reload, the Back button or a double click
+//! therefore cannot repeat the action.
 
 mod cancel;
 mod dead_letters;
@@ -47,11 +49,12 @@ use crate::app::App;
 use crate::console::{Failure, Page, counted, link, parse_query, respond};
 use crate::session::{Posted, Visitor, lock};
 
-/// Time for which the review page waits for a result before it shows the progress instead.
+/// How long the review page waits for an action to finish before showing the progress instead.
 const RESULT_WAIT: Duration = Duration::from_secs(3);
-/// Rows that a preview or a result lists.
+/// Maximum number of rows that an action's preview or result lists.
 const ROWS_MAX: usize = 100;
-/// Unstarted bulk actions that a session keeps. Each may list every interface.
+/// Maximum number of unstarted bulk actions that one session stores. The limit bounds memory, because each action may
+/// list every interface.
 const BULK_PLANS_MAX: usize = 4;
 
 pub(super) fn routes() -> Router<App> {
@@ -67,54 +70,55 @@ pub(super) fn routes() -> Router<App> {
         .route("/actions/{name}", get(prepare))
 }
 
-/// What an action will do.
+/// The description of an action that the operator reviews before confirming.
 #[derive(Debug, Default, Serialize)]
 struct Preview {
     title: String,
-    /// The label of the button.
+    /// The label of the confirmation button.
     verb: String,
-    /// True if messages are lost or repeated by it.
+    /// True if the action may lose or repeat messages. The confirmation button is then styled as dangerous.
     danger: bool,
-    /// True if it would change nothing, because all that it selects waits for the decision about a key.
+    /// True if the action would change nothing, because every selected dead letter waits for a key hold to be resolved.
     needs_key_decision: bool,
-    /// True if the operator's reason also becomes that of a hold, which has a lower limit.
+    /// True if the reason that the operator enters also becomes the reason of an operator hold, which has a lower
+    /// length limit.
     is_reason_of_hold: bool,
-    /// The reason that the form suggests.
+    /// The text with which the form's reason field is prefilled.
     reason: String,
-    /// Empty if it spans interfaces.
+    /// The interface that the action changes. Empty for a bulk action or a repair, which may span interfaces.
     interface: String,
-    /// The instance of that interface. The action is refused on any other.
+    /// The instance of `interface` that the preview was made from. The nodes refuse the action on any other instance.
     instance: String,
-    /// 0 unless it is about one message.
+    /// The sequence of the affected message; 0 unless the action concerns a single message.
     sequence: u64,
-    /// The state that it is based on, including the turn.
+    /// The state that the preview is based on, such as the turn, as (label, value) pairs.
     facts: Vec<(&'static str, String)>,
     effects: Vec<String>,
     warnings: Vec<String>,
-    /// Those about a redrive's effect on the order of keys.
+    /// Warnings about how a redrive affects the order of messages with the same key.
     order_warnings: Vec<String>,
-    /// The headings of the rows' cells.
+    /// The column headings for the cells of `rows`. A leading `>` marks a numeric column.
     columns: &'static [&'static str],
     rows: Vec<Row>,
-    /// Number of rows that are not listed.
+    /// Number of selected items that are left out of `rows`.
     omitted: usize,
-    /// Changes to contents, by what they are of.
+    /// For an edit: the diff of each changed part of the message, labelled "Payload", "Headers" or "Key".
     diffs: Vec<(&'static str, Vec<diff::Line>)>,
-    /// The same on the command line; empty if no single command does that.
+    /// The equivalent CLI command; empty if no single command has the same effect.
     command: String,
-    /// Where the result can be seen.
+    /// The URL of the page to return to, which shows the action's effect.
     back: String,
-    /// Where the action is prepared again from the current state.
+    /// The URL that prepares the same action again from the current state.
     again: String,
-    /// The editor with the text of this preview; empty unless it is an edit.
+    /// For an edit: the URL of the editor with the previewed text. Empty for other actions.
     editor: String,
 }
 
-/// An interface or a message in a list.
+/// One row of the table in a preview or result, which describes an interface or a message.
 #[derive(Clone, Debug, Serialize)]
 struct Row {
     interface: String,
-    /// 0 for none.
+    /// The message's sequence; 0 if the row describes a whole interface.
     sequence: u64,
     cells: Vec<String>,
 }
@@ -129,14 +133,17 @@ impl Row {
     }
 }
 
+/// The closure that executes an action, given an admin client and the reason that the operator entered.
 type Run = Box<dyn FnOnce(Admin, String) -> BoxFuture<'static, Outcome> + Send>;
 
-/// A change that has been previewed.
+/// A change that has been previewed, with the closure that executes it and, once finished, the outcome.
 struct Action {
     preview: Preview,
-    /// Taken by the first submit.
+    /// The closure that executes the action. The first form submission takes the closure, so the action runs at most
+    /// once.
     run: Mutex<Option<Run>>,
-    /// Items that are finished, and their total; 0 unless the action is a bulk one.
+    /// The progress of a bulk action, as (finished items, total items). Both are 0 if the action does not report
+    /// progress.
     progress: (Arc<AtomicU64>, u64),
     outcome: watch::Sender<Option<Outcome>>,
 }
@@ -149,7 +156,7 @@ impl Action {
         Self::with_reason(preview, move |admin, _| run(admin))
     }
 
-    /// For a change that also gets the reason which the operator gives.
+    /// Like `new`, but `run` also receives the reason that the operator enters when confirming.
     fn with_reason<F>(
         preview: Preview,
         run: impl FnOnce(Admin, String) -> F + Send + 'static,
@@ -166,7 +173,7 @@ impl Action {
         }
     }
 
-    /// Keeps it in the session, and returns the address of its review page.
+    /// Stores the action in the session, and returns the URL of the action's review page.
     fn keep(self, visitor: &Visitor) -> String {
         let id = visitor.keep(self);
         visitor.limit(BULK_PLANS_MAX, |action: &Self| {
@@ -179,10 +186,12 @@ impl Action {
         lock(&self.run).is_none()
     }
 
-    /// Executes it unless that has begun already. It goes on if the request is dropped.
+    /// Starts the action, unless it has already started. The action runs in a separate task, and so continues if the
+    /// HTTP request is dropped.
     fn start(self: &Arc<Self>, admin: Admin, reason: &str) {
         if let Some(run) = lock(&self.run).take() {
-            // An action that spans interfaces names their instances itself.
+            // Pin the calls to the previewed instance of the interface. An action that may span interfaces pins each
+            // instance itself.
             let admin = match self.preview.interface.as_str() {
                 "" => admin,
                 name => admin.for_instance(name, &self.preview.instance),
@@ -196,7 +205,7 @@ impl Action {
     }
 
     async fn finished(&self) {
-        // It cannot fail, since `self` has the sender.
+        // The wait cannot fail, because `self` owns the channel's sender.
         let _ = self.outcome.subscribe().wait_for(Option::is_some).await;
     }
 
@@ -233,7 +242,8 @@ impl Action {
     }
 }
 
-/// Prepares an action on what is ticked in a list of messages or of dead letters, or on all messages of a list.
+/// Handles a form posted from a list of messages or dead letters. Prepares an action on the selected rows, or on all
+/// messages that match the list's filter, and redirects to the review page.
 async fn ticked(
     visitor: Visitor,
     uri: Uri,
@@ -271,7 +281,8 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
     let target: Target = parse_query(uri)?;
     let is_one = target.sequence.is_some();
     if !is_one && !target.instance.is_empty() {
-        // An action on a selection does not read the interface itself.
+        // Check here that the interface is still the instance that the linking page showed, because an action on a
+        // filtered selection does not make that check.
         target.read_interface(visitor).await?;
     }
     match name {
@@ -344,7 +355,7 @@ fn kept(visitor: &Visitor, id: &str) -> Result<Arc<Action>, Failure> {
     let action = visitor.kept::<Action>(id);
     let action = action.ok_or_else(|| expired("action"))?;
     if !action.preview.diffs.is_empty() {
-        // The role may have been revoked since the contents were read.
+        // The diffs show message contents, and the role `reader` may have been revoked since the contents were read.
         require(visitor, Role::Reader, &action.preview.interface)?;
     }
     Ok(action)
@@ -365,7 +376,8 @@ fn checked_reason(reason: &str, bytes_max: usize) -> Result<&str, String> {
     }
 }
 
-/// Fails if the page that led to an action showed another instance of the interface.
+/// Fails if `shown`, the instance that the linking page displayed, is not the current instance of `interface`. An empty
+/// `shown` matches any instance.
 pub(super) fn require_instance(shown: &str, interface: &Interface) -> Result<(), Failure> {
     if shown.is_empty() {
         return Ok(());
@@ -385,7 +397,8 @@ fn out_of_date(text: String) -> Failure {
         .no_retry()
 }
 
-/// For an action whose subject is not in the state that it needs.
+/// Builds the 409 error for an action that does not apply to the current state of its message, destination or
+/// interface.
 fn nothing_to_do(text: impl Into<String>) -> Failure {
     Failure::new(StatusCode::CONFLICT, text).titled("There is nothing to do")
 }

@@ -1,6 +1,8 @@
-//! The message browser. A page with contents leaves an audit row, so it does not refresh itself.
+//! The message browser: the console page that lists and filters messages. Loading a page that shows contents writes an
+//! audit row, so the page does not refresh automatically.
 //!
-//! A search that takes longer than one request is a [`Scan`] in the session, which the page continues step by step.
+//! A search that takes longer than one request is stored in the session as a [`MessageScan`], which the page continues
+//! with further requests.
 
 mod download;
 mod query;
@@ -31,9 +33,9 @@ use crate::session::{Posted, Visitor};
 
 const PATH: &str = "/messages";
 const PAGE_ROWS: u32 = 50;
-/// A request begins no further call after this time.
+/// The time budget of one HTTP request. Once the budget is spent, the request starts no further call to the cluster.
 const STEP: Duration = Duration::from_millis(500);
-/// Scans that a session keeps, so that they do not displace its filters and previews.
+/// Maximum number of scans that one session stores, so that scans do not evict the session's filters and previews.
 const SCANS_MAX: usize = 8;
 const EXPORT_CALLS_MAX: usize = 100;
 
@@ -51,11 +53,12 @@ pub(super) fn routes() -> Router<App> {
         .route("/messages/download", post(download::download))
 }
 
-/// A page that took more than one request, or read payloads. The Back button finds it again without a new search.
+/// A search for one page of messages that takes several requests or reads payloads. The search is stored in the
+/// session, so the Back button shows the results again without repeating it.
 struct Scan {
-    /// Without `scan`.
+    /// The query that the scan answers, with an empty `scan` field.
     query: Query,
-    /// What it has found is shown only as long as the visitor has these.
+    /// The user's role grants when the scan began. The stored results are shown only while the grants are unchanged.
     grants: Vec<RoleGrant>,
     began_ms: u64,
     listing: Mutex<Listing>,
@@ -63,7 +66,7 @@ struct Scan {
 
 #[derive(Deserialize)]
 struct Onward {
-    /// Continues the scan.
+    /// True if this request should continue the stored scan, rather than only show the results so far.
     #[serde(default)]
     more: bool,
 }
@@ -99,7 +102,7 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Response, Failure> {
         query,
     };
     match list(visitor, &mut view, more).await {
-        // The form stays, so that the filter can be corrected.
+        // Show the error on the browser page, with the filter form, so that the user can correct the filter.
         Err(failure) if matches!(failure.status().as_u16(), 400 | 403 | 404) => {
             Ok(view.refusal(&failure).render(visitor))
         }
@@ -131,8 +134,8 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
         is_export: false,
     };
     let mut listing = Listing::new(&filter, &paging)?;
-    // One call that reads payloads may take seconds, so the page that can cancel it comes first. Without the role, the
-    // nodes refuse it at once.
+    // A call that searches payloads may take seconds, so skip the call here and first show the page from which the user
+    // can cancel the search. A user without the role `reader` need not wait: the nodes refuse the call immediately.
     if filter.payload.is_none() || !view.may_read {
         step(&admin, &mut listing).await?;
     }
@@ -173,7 +176,8 @@ fn contents_of(visitor: &Visitor, query: &Query) -> Result<Contents, Failure> {
     }
 }
 
-/// The filter of a page's address, with the contents that the session has for it.
+/// Builds the message filter from the URL's query and from the content filters (key, header, payload) that the session
+/// stores for the query.
 pub(super) fn filter_of(visitor: &Visitor, query: &Query) -> Result<Filter, Failure> {
     query.filter(&contents_of(visitor, query)?)
 }

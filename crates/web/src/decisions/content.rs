@@ -1,5 +1,5 @@
-//! A payload as a page shows it: a multipart order by item, HL7 by segment and field, JSON indented, other text as it
-//! is, and the rest in hex.
+//! Formats a payload for display: a multipart order by item, HL7 by segment and field, JSON indented, other text
+//! unchanged, and binary data as a hex dump.
 
 mod hl7;
 mod hl7_names;
@@ -12,33 +12,34 @@ use ordo_wire::order::items_in;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-/// Bytes of text that a page shows.
+/// Maximum number of bytes of a text payload that a page shows.
 const TEXT_BYTES_MAX: usize = 128 * 1024;
-/// In a larger HL7 or JSON payload, a line of more than twice this many bytes keeps that many at each end.
+/// Number of bytes kept at each end of a long line when a large HL7 or JSON payload is shortened. Lines of up to twice
+/// this length are kept whole.
 const LINE_END_BYTES: usize = 512;
-/// Bytes of a binary payload that a page shows.
+/// Maximum number of bytes of a binary payload that a page shows.
 const BINARY_BYTES_MAX: usize = 4 * 1024;
-/// Items of a multipart order that a page shows.
+/// Maximum number of items of a multipart order that a page shows.
 const ITEMS_MAX: usize = 200;
-/// Levels of JSON that are indented.
+/// Maximum indentation depth for JSON. Deeper levels are not indented further.
 const INDENT_MAX: usize = 32;
 
-/// What is shown of a payload.
+/// A payload formatted for display, possibly truncated.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Content {
-    /// "Multipart order", "HL7", "JSON", "Text", "Binary" or "Empty".
+    /// The detected format: "Multipart order", "HL7", "JSON", "Text", "Binary" or "Empty".
     format: &'static str,
     bytes: usize,
-    /// Empty unless it is HL7.
+    /// The payload's HL7 segments; empty for other formats.
     segments: Vec<hl7::Segment>,
     /// The key and the content of each item. Empty unless the payload is a multipart order.
     items: Vec<(String, Content)>,
     text: String,
-    /// True if only a part is shown.
+    /// True if only part of the payload is shown.
     cut: bool,
 }
 
-/// The items of a payload that is a multipart order. An empty payload does not count as an order.
+/// Returns the items of `payload` if it is a multipart order. An empty payload does not count as an order.
 pub(super) fn items_of(payload: &[u8]) -> Option<Vec<OrderItem>> {
     items_in(payload).filter(|items| !items.is_empty())
 }
@@ -59,7 +60,8 @@ impl Content {
             }
             let key = escape::one_line(&item.key).into_owned();
             let content = Self::of_single(&item.payload);
-            // The order's own text is only compared with that of another version.
+            // The page shows the items, not this concatenated text, which serves only for a diff against another
+            // version of the order.
             let _ = writeln!(order.text, "Item {key}:\n{}", content.text);
             order.cut |= content.cut;
             order.items.push((key, content));
@@ -68,7 +70,7 @@ impl Content {
         order
     }
 
-    /// The content of an item, or of a payload that is no multipart order.
+    /// Formats a single payload: an item of a multipart order, or a payload that is not an order.
     fn of_single(payload: &[u8]) -> Self {
         let mut content = Self {
             bytes: payload.len(),
@@ -99,7 +101,7 @@ impl Content {
         content
     }
 
-    /// At most so many lines of its text, and whether they show all of the payload.
+    /// Returns the first `lines_max` lines of the formatted text, and whether those lines cover the whole payload.
     pub(super) fn beginning(&self, lines_max: usize) -> (&str, bool) {
         match self.text.match_indices('\n').nth(lines_max - 1) {
             Some((end, _)) => (&self.text[..end], false),
@@ -108,8 +110,8 @@ impl Content {
     }
 }
 
-/// Shortens the long lines of a large payload's text, so that what follows an embedded document is still shown. Also
-/// returns true if the end is left out.
+/// Cuts the middle out of the long lines in a large payload's text, so that the lines after an embedded document are
+/// still shown. Returns the text, and true if the end of the text had to be dropped as well.
 fn shortened(text: &str, payload_bytes: usize) -> (String, bool) {
     if payload_bytes <= TEXT_BYTES_MAX {
         return (text.to_owned(), false);
@@ -136,7 +138,8 @@ fn is_json(payload: &[u8]) -> bool {
         && serde_json::from_slice::<IgnoredAny>(payload).is_ok()
 }
 
-/// Returns true for UTF-8 without NUL. The last character may be incomplete, since the payload may have been cut.
+/// Returns true if `head`, the start of a payload, is UTF-8 without NUL bytes. An incomplete last character is allowed
+/// if the payload may have been truncated there.
 fn is_text(head: &[u8]) -> bool {
     let is_utf_8 = match std::str::from_utf8(head) {
         Ok(_) => true,
@@ -145,7 +148,8 @@ fn is_text(head: &[u8]) -> bool {
     is_utf_8 && !head.contains(&0)
 }
 
-/// Indents JSON. It is not parsed into a value, which would reorder keys, drop repeated ones and round numbers.
+/// Pretty-prints JSON by scanning the characters. Parsing the JSON into a value would reorder keys, drop duplicate keys
+/// and round numbers.
 fn indented(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     let mut depth = 0_usize;
@@ -157,7 +161,8 @@ fn indented(json: &str) -> String {
     };
     let mut just_opened = false;
     for character in json.chars() {
-        // No page shows more than this, and indenting could multiply a large payload's size.
+        // Stop once the output is longer than any page would show, because indentation could multiply the size of a
+        // large payload.
         if json.len() > TEXT_BYTES_MAX && text.len() > json.len() + TEXT_BYTES_MAX {
             break;
         }

@@ -1,4 +1,4 @@
-//! Dead letters across interfaces: their groups, their list, and its export.
+//! The console page that groups and lists dead letters across interfaces, and its CSV export.
 
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
@@ -16,13 +16,15 @@ use crate::places;
 use crate::session::Visitor;
 
 const PAGE_ROWS: u32 = 50;
-/// Calls that a page makes for its counts, and for its list.
+/// Maximum number of calls to the cluster that one page makes to count dead letters. The same limit applies separately
+/// to listing them.
 const CALLS_MAX: usize = 3;
-/// Rows of an export, and the calls that it makes.
+/// Maximum number of dead letters in a CSV export.
 const EXPORT_ROWS_MAX: u32 = 50_000;
+/// Maximum number of calls to the cluster that list the dead letters of one export.
 const EXPORT_CALLS_MAX: usize = 200;
 
-/// The values of `within`, with their labels and milliseconds.
+/// The choices of the time filter, as (value of the `within` parameter, label, duration in milliseconds).
 const PERIODS: [(&str, &str, u64); 4] = [
     ("15m", "In the last 15 minutes", 900_000),
     ("1h", "In the last hour", 3_600_000),
@@ -30,7 +32,8 @@ const PERIODS: [(&str, &str, u64); 4] = [
     ("7d", "In the last 7 days", 604_800_000),
 ];
 
-/// Selects dead letters in an address. It has no key and no text of a reason, since those may identify a patient.
+/// The dead letter filter in a console URL. Filtering by message key or reason text is left out, because those values
+/// may identify a patient and must not appear in a URL.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(default)]
 pub(super) struct Filter {
@@ -41,7 +44,8 @@ pub(super) struct Filter {
     destination: String,
     cause: String,
     within: String,
-    /// The `last_failed_at_ms` of the problem whose dead letters are meant.
+    /// The `last_failed_at_ms` of the problem that linked to this page. If set, the filter matches only the dead
+    /// letters which that problem counted.
     as_counted: String,
 }
 
@@ -50,7 +54,7 @@ impl Filter {
         *self == Self::default()
     }
 
-    /// For each field: its parameter, its label, its option on the command line, and its value.
+    /// Returns each field of the filter as (URL parameter, label, CLI option, value).
     fn fields(&self) -> [(&'static str, &'static str, &'static str, &str); 8] {
         [
             ("interface", "Interface", "", &self.interface),
@@ -74,7 +78,8 @@ impl Filter {
         ]
     }
 
-    /// An address with this filter, but with another value for one parameter.
+    /// Returns a URL for `path` with this filter, in which one parameter is replaced by `changed`, a (name, value)
+    /// pair.
     fn link_with(&self, path: &str, changed: (&str, &str)) -> String {
         let fields = self.fields().map(|(name, .., value)| (name, value));
         let mut parameters: Vec<_> = fields
@@ -85,7 +90,7 @@ impl Filter {
         link(path, &parameters)
     }
 
-    /// The address of its list.
+    /// Returns the URL of the first page of dead letters that match this filter.
     pub(super) fn link(&self) -> String {
         self.link_with("/dead-letters", ("cursor", ""))
     }
@@ -103,7 +108,8 @@ impl Filter {
             .collect()
     }
 
-    /// The command that confirms a plan for this selection.
+    /// Returns the CLI command that is equivalent to the previewed `plan`. The command includes the instance or plan
+    /// id, which ties it to the previewed state.
     pub(super) fn confirmed_command(&self, verb: &str, plan: &DeadLetterPlan) -> String {
         let confirmation = match plan.summary.interfaces.first() {
             Some(only) if !self.interface.is_empty() => instance::option(&only.instance),
@@ -112,7 +118,7 @@ impl Filter {
         self.command(verb, &confirmation)
     }
 
-    /// The command `ordo dlq VERB` for the same selection, with `more` options.
+    /// Returns the command `ordo dlq VERB` with this filter as options, followed by the options in `more`.
     fn command(&self, verb: &str, more: &str) -> String {
         let given = self
             .fields()
@@ -213,7 +219,8 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let Position { cursor } = parse_query(uri)?;
     let admin = masked(visitor);
     let selection = filter.selection()?;
-    // A period that cuts through groups is counted from the disk, where one call takes all the time that a page has.
+    // With a time filter, the nodes count by reading dead letters from disk instead of using counters in memory. A
+    // single such call takes as long as a page can afford to wait.
     let counting_calls = if filter.within.is_empty() {
         CALLS_MAX
     } else {
@@ -303,7 +310,8 @@ pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
     csv::download(&visitor, exported(&visitor, &uri).await)
 }
 
-/// A file that is cut off would look complete, so a selection that is too large is refused.
+/// Builds the CSV export of the dead letters that match the filter. Refuses a selection that is too large, because a
+/// truncated file would look complete.
 async fn exported(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
     let _place = places::take()?;
     let filter: Filter = parse_query(uri)?;

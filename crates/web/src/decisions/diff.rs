@@ -1,20 +1,22 @@
-//! The differences between two texts, by line and within changed lines by word.
+//! Computes the diff of two texts, by line and, within changed lines, by word.
 
 use serde::Serialize;
 use similar::{Algorithm, DiffTag, capture_diff_slices, group_diff_ops};
 
-/// Unchanged lines around a change.
+/// Number of unchanged lines shown before and after a change.
 const CONTEXT_LINES: usize = 2;
-/// Changed words are marked in this many lines, of at most this many words. Other lines are marked as a whole.
+/// Maximum number of changed lines in which the changed words are highlighted. Further lines are highlighted as a
+/// whole.
 const MARKED_LINES_MAX: usize = 100;
+/// A changed line with more words than this is highlighted as a whole, not word by word.
 const MARKED_WORDS_MAX: usize = 500;
 
 /// A line of a diff.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Line {
-    /// "same", "removed", "added", or "gap" for lines that are left out.
+    /// The kind of line: "same", "removed", "added", or "gap" for a placeholder that stands for omitted lines.
     kind: &'static str,
-    /// In the old text if it was removed, otherwise in the new one. From 1.
+    /// The 1-based line number: in the old text for a removed line, and otherwise in the new text.
     number: usize,
     parts: Vec<Part>,
 }
@@ -25,7 +27,7 @@ struct Part {
     changed: bool,
 }
 
-/// Compares two texts whose lines end in line feeds. Empty if they are equal.
+/// Returns the diff of two texts whose lines are separated by line feeds. The diff is empty if the texts are equal.
 pub(super) fn lines(old: &str, new: &str) -> Vec<Line> {
     let old = split(old);
     let new = split(new);
@@ -78,7 +80,8 @@ fn whole(text: &str) -> Vec<Part> {
     }]
 }
 
-/// Marks the words by which two lines differ.
+/// Splits the old and the new line into changed and unchanged parts, by word. Returns `None` if a line has more than
+/// `MARKED_WORDS_MAX` words.
 fn by_word(old: &str, new: &str) -> Option<(Vec<Part>, Vec<Part>)> {
     let old = words(old);
     let new = words(new);
@@ -101,7 +104,7 @@ fn by_word(old: &str, new: &str) -> Option<(Vec<Part>, Vec<Part>)> {
     Some((before, after))
 }
 
-/// Splits a line into runs of letters and digits, and single other characters.
+/// Splits a line into words. A word is a run of letters and digits, or any other single character.
 fn words(mut line: &str) -> Vec<&str> {
     let mut words = Vec::new();
     while let Some(first) = line.chars().next() {

@@ -1,4 +1,4 @@
-//! A message's payload as a file, byte for byte. The nodes audit the read.
+//! Downloads the exact payload of one message as a file. The nodes audit the read.
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{StatusCode, Uri};
@@ -10,7 +10,7 @@ use super::require;
 use crate::console::{Failure, parse_query, respond};
 use crate::session::{Posted, Visitor};
 
-/// Characters of an interface's name in a file's name, which file systems limit to 255 bytes.
+/// Maximum number of characters of the interface name in a file name. File systems limit the whole name to 255 bytes.
 const NAME_MAX: usize = 200;
 
 pub(super) async fn send(visitor: Visitor, uri: Uri, Posted(version): Posted<Version>) -> Response {
@@ -33,7 +33,7 @@ async fn read(visitor: &Visitor, uri: &Uri, version: Version) -> Result<Response
         part => format!("{part} {}", query.interface),
     };
     let name = file_name(&name, query.sequence, &read.payload);
-    // A payload may be HTML, which a browser must never render.
+    // Send the payload as an opaque attachment, because it may be HTML, which the browser must never render.
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),
         (
@@ -44,7 +44,8 @@ async fn read(visitor: &Visitor, uri: &Uri, version: Version) -> Result<Response
     Ok((headers, read.payload).into_response())
 }
 
-/// A name that is neither a path, an option nor a hidden file, with an extension that nothing runs.
+/// Returns a safe file name for a payload. The name cannot be taken for a path, a command-line option or a hidden file,
+/// and the extension is not executable.
 pub(super) fn file_name(interface: &str, sequence: u64, payload: &[u8]) -> String {
     let plain = |character: char| {
         if character.is_ascii_alphanumeric() {

@@ -1,7 +1,8 @@
-//! A payload and its headers as the text of a form, and back.
+//! Converts a payload and its headers to text that can be edited in an HTML form, and back.
 //!
-//! A browser turns every line end into CRLF and cannot carry bytes that are not text. So such bytes are written as
-//! `«E9»`, and each line gets the end back that it had. What was not edited stays the same, byte for byte.
+//! A browser turns every line ending into CRLF, and cannot submit bytes that are not text. Such bytes are therefore
+//! escaped as `«E9»`, and each line gets its original ending back. Everything that the user did not edit is preserved
+//! byte for byte.
 
 use std::fmt::Write as _;
 
@@ -14,20 +15,21 @@ use similar::{Algorithm, DiffTag, capture_diff_slices};
 const OPEN: char = '«';
 const CLOSE: char = '»';
 
-/// Size of the text that can be edited, which also bounds the time for a diff.
+/// Maximum size of a text that can be edited in the console. The limit also bounds the time to compute a diff.
 const TEXT_BYTES_MAX: usize = 128 * 1024;
 const LINES_MAX: usize = 2_000;
 
-/// A payload that can be edited.
+/// A payload split into lines of escaped text for editing, with the information needed to restore the exact bytes.
 pub(super) struct Editable {
-    /// Each line's text and its end. The last one has no end.
+    /// Each line as (escaped text, original line ending). The last line's ending is empty.
     lines: Vec<(String, &'static [u8])>,
-    /// The set in which typed characters are written; `None` for UTF-8.
+    /// The character set in which to encode the characters that the user types; `None` for UTF-8.
     charset: Option<Charset>,
 }
 
 impl Editable {
-    /// Fails, with a sentence, if the payload is too large for a form.
+    /// Splits and escapes `payload`. Returns an error message for the user if the payload is too large to edit in a
+    /// form.
     pub(super) fn new(payload: &[u8]) -> Result<Self, String> {
         check_size("the payload", payload.len(), 0)?;
         let declared = Msh::scan(payload).map_or(Charset::ASCII, |header| header.charset());
@@ -58,7 +60,7 @@ impl Editable {
         Ok(editable)
     }
 
-    /// The text for the form.
+    /// Returns the text to show in the editor's form.
     pub(super) fn text(&self) -> String {
         self.line_texts().join("\n")
     }
@@ -67,7 +69,8 @@ impl Editable {
         self.lines.iter().map(|(text, _)| text.as_str()).collect()
     }
 
-    /// Converts the text that the form sent back. A new line ends like the payload's first one.
+    /// Converts the edited text from the form back into a payload. Existing lines keep their line endings, and an
+    /// inserted line gets the ending of the payload's first line.
     pub(super) fn payload(&self, edited: &str) -> Result<Vec<u8>, String> {
         let edited = with_line_feeds(edited);
         let new: Vec<_> = edited.split('\n').collect();
@@ -97,7 +100,7 @@ impl Editable {
     }
 }
 
-/// Writes headers as lines of `name=value`.
+/// Formats headers as lines of `name=value`.
 pub(super) fn headers_text(headers: &[Header]) -> String {
     let line = |header: &Header| {
         let name = escaped(header.name.as_bytes(), true, &['=']);
@@ -106,7 +109,7 @@ pub(super) fn headers_text(headers: &[Header]) -> String {
     headers.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Reads what [`headers_text`] wrote.
+/// Parses edited headers in the format of [`headers_text`].
 pub(super) fn headers(edited: &str) -> Result<Vec<Header>, String> {
     let edited = with_line_feeds(edited);
     check_size(
@@ -149,7 +152,8 @@ fn check_size(what: &str, bytes: usize, lines: usize) -> Result<(), String> {
     ))
 }
 
-/// Writes bytes as text. `reserved` characters are escaped too, and so is all that is not ASCII unless it is UTF-8.
+/// Converts bytes to editable text, in which invisible characters, invalid UTF-8 and `reserved` characters are escaped
+/// as `«XX»`. If `is_utf_8` is false, all non-ASCII bytes are escaped too.
 fn escaped(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let escape = |text: &mut String, bytes: &[u8]| {
@@ -172,7 +176,8 @@ fn escaped(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
     text
 }
 
-/// Reads one line. The error continues a sentence about it, and quotes none of it.
+/// Converts one edited line back to bytes. An error is a phrase that completes a sentence such as "Line 3 of the
+/// payload ...", and never quotes the line.
 fn unescaped(line: &str, charset: Option<Charset>) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(line.len());
     let mut characters = line.chars();

@@ -1,4 +1,5 @@
-//! What waits for an operator: held messages, destinations and keys, and expired orders.
+//! The console page that lists everything that waits for an operator: held messages, destinations and keys, and expired
+//! orders.
 
 use axum::http::Uri;
 use axum::response::Response;
@@ -18,7 +19,8 @@ use crate::session::Visitor;
 
 const PAGE_ROWS: u32 = 50;
 
-/// A key is named by the generation of its hold, never by its value.
+/// The query parameters of the holds page. The cursor identifies a held key by the hold's generation number, never by
+/// the key itself, which may identify a patient.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Query {
@@ -42,13 +44,13 @@ impl Query {
     }
 }
 
-/// What the page shows above the list.
+/// The data for the summary above the list of holds, which groups the holds by problem or by reason.
 #[derive(Default)]
 struct Groups {
     problems: Vec<proto::Problem>,
-    /// True if the leader has more problems than it listed.
+    /// True if the leader has more problems than it returned.
     is_cut: bool,
-    /// The reasons within the one problem that is selected.
+    /// If the URL selects one problem: that problem's holds, grouped by reason. Otherwise empty.
     reasons: Vec<HoldReason>,
 }
 
@@ -88,7 +90,7 @@ async fn groups(admin: &Admin, query: &Query) -> Result<Groups, CallError> {
     }
     match admin.pipeline(&query.interface).await {
         Ok(pipeline) => groups.problems = pipeline.problems,
-        // A name that is unknown or out of scope has no holds.
+        // An interface that is unknown or outside the user's scope is shown as having no holds.
         Err(CallError::Refused(_)) => {}
         Err(error) => return Err(error),
     }
@@ -109,7 +111,8 @@ async fn list(admin: &Admin, query: &Query) -> Result<ListHeldResponse, CallErro
     admin.list_held(request).await
 }
 
-/// The reasons of a problem's holds, and one page of them. Without keys, they are in order of their generations.
+/// Returns the summary by reason of one problem's holds, and the page of those holds that follows the cursor in
+/// `query`. Because keys are withheld, the holds are ordered by interface, generation and sequence.
 fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
     let groups = Groups {
         reasons: holds.reasons(),
@@ -127,7 +130,8 @@ fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
     (groups, list)
 }
 
-/// One row for each problem, or for each reason of the selected one.
+/// Builds the rows of the summary table: one for each problem, or, if a problem is selected, one for each of its
+/// reasons.
 fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
     let mut rows = Vec::new();
     for problem in groups
@@ -156,7 +160,8 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
             })
         };
         if groups.reasons.is_empty() {
-            // Only keys are counted: otherwise each interface has one hold.
+            // For holds, `problem.count` is set only if keys are held. With other kinds of hold, each affected
+            // interface has one hold.
             let holds = problem.count.max(problem.interfaces);
             let is_exact = holds == 1 || !reasons::may_differ(&problem.reason);
             rows.push(row(
@@ -176,7 +181,8 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
     rows
 }
 
-/// One row for each problem of operator holds. The list of holds has none of them.
+/// Builds one summary row for each problem of the kind `OperatorHold`. Operator holds need separate rows because the
+/// nodes' list of holds omits them.
 fn operator_hold_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
     let row = |problem: &proto::Problem| {
         let mut examples = problem.examples.iter();
@@ -212,7 +218,8 @@ fn page(
         let selection = Selection::Prefix(&query.prefix);
         release = release_command(selection, list.ingest_held > 0, list.delivery_held > 0);
     } else {
-        // The name was used as a prefix, and sorts before all other names that have it.
+        // The request used the interface name as a prefix, so drop the holds of other interfaces. The exact name sorts
+        // first among the matches, so if any hold was dropped, this interface has no further page.
         let listed = list.held.len();
         list.held.retain(|held| held.interface == query.interface);
         list.more &= list.held.len() == listed;

@@ -1,4 +1,5 @@
-//! One message: its state, its history, and, once a reader asks for them, its contents.
+//! The console page about one message: the state, the history and, when a user with the role `reader` requests them,
+//! the contents.
 
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
@@ -18,25 +19,26 @@ use super::{dead_letters_of, masked, redirect, require, timeline};
 use crate::console::{Failure, Page, link, parse_query, respond};
 use crate::session::{Posted, REFRESH, Visitor, digest};
 
-/// Messages of one origin that the timeline covers.
+/// Maximum number of messages with the same origin that the timeline covers.
 const RELATED_MAX: u32 = 50;
 
 #[derive(Deserialize)]
 pub(super) struct Query {
     pub(super) interface: String,
     pub(super) sequence: u64,
-    /// The version to reveal.
+    /// The destination whose version of the contents is shown; empty for the version that all destinations share.
     #[serde(default)]
     pub(super) destination: String,
     #[serde(default)]
     pub(super) part: Part,
-    /// Reveals the contents if it is the session's [`Query::ticket`].
+    /// The page shows the contents only if this value equals [`MessagePageQuery::ticket`] for the current session.
     #[serde(default)]
     reveal: String,
 }
 
 impl Query {
-    /// Shows that this session has asked for these contents, so that a link from someone else reveals nothing.
+    /// Returns a token that proves that this session requested these contents. A link received from someone else
+    /// therefore reveals nothing.
     fn ticket(&self, visitor: &Visitor) -> String {
         let asked = (&self.interface, self.sequence, &self.destination, self.part);
         digest(&format!("{asked:?}{}", visitor.csrf()))
@@ -45,30 +47,32 @@ impl Query {
 
 #[derive(Deserialize)]
 pub(super) struct Version {
-    /// Asks for the version that was edited for this destination.
+    /// Selects the version of the message that was edited for this destination; empty for the shared version.
     #[serde(default)]
     pub(super) destination: String,
     #[serde(default)]
     pub(super) part: Part,
 }
 
-/// What is known of a message without its contents.
+/// Everything that the message page shows apart from the message's contents.
 struct Found {
     interface: Interface,
     message: Message,
     dead_letters: Vec<DeadLetter>,
-    /// The messages of its origin, itself included, in order.
+    /// All messages with the same origin, including this one, in sequence order.
     related: Vec<Message>,
     has_more_related: bool,
 }
 
-/// Contents are not kept, so each view of them leaves its own audit row. A live refresh does not read them.
+/// Shows the message page. Contents are never cached, so each view of them writes a separate audit row. An automatic
+/// refresh does not read the contents.
 pub(super) async fn show(visitor: Visitor, uri: Uri, headers: HeaderMap) -> Response {
     let is_refresh = headers.contains_key(REFRESH);
     respond(&visitor, load(&visitor, &uri, is_refresh).await)
 }
 
-/// Goes to an address with the contents, to which the Back button can return without sending a form again.
+/// Handles the form that asks for a message's contents, by redirecting to a URL that shows them. The Back button can
+/// return to that URL without resubmitting the form.
 pub(super) async fn reveal(
     visitor: Visitor,
     uri: Uri,
@@ -149,7 +153,7 @@ async fn find(admin: &Admin, query: &Query) -> Result<Found, CallError> {
     })
 }
 
-/// Describes a message whose dead letter has outlived its record.
+/// Reconstructs a message from its dead letter, for a message whose own record has already expired.
 async fn from_dead_letter(admin: &Admin, dead_letter: &DeadLetter) -> Result<Message, CallError> {
     let whole = admin.get_dead_letter(
         &dead_letter.interface,

@@ -1,4 +1,4 @@
-//! The page that guides through a repair: hold, reprocess, look at the result, resume.
+//! The console page that guides an operator through a repair: hold delivery, reprocess, check the result, and resume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use crate::console::{Failure, Page, link, parse_query, respond};
 use crate::places;
 use crate::session::Visitor;
 
-/// Differences, destinations and reasons of holds that the page lists.
+/// Maximum length of each list on the page: differences, destinations and hold reasons.
 const LISTED_MAX: usize = 100;
 
-/// One interface, or those with a prefix.
+/// The interfaces that the repairs page covers: one interface, or all interfaces with a name prefix.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Scope {

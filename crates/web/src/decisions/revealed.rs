@@ -1,4 +1,5 @@
-//! The contents on a message's page: its payload, its original and their difference, or a receiver's whole reply.
+//! The contents that a message's page shows on request: the final payload, the original and the diff between them, or
+//! else a receiver's full reply.
 
 use ordo_client::proto::{MessagePart, ReadMessageRequest};
 use ordo_client::{Admin, Bytes, CallError, Header, MessageSelector, Reason};
@@ -10,10 +11,10 @@ use super::content::Content;
 use super::diff;
 use super::message::Query;
 
-/// Lines of each payload that are compared.
+/// Maximum number of lines of each payload that the diff compares.
 const COMPARED_LINES_MAX: usize = 2_000;
 
-/// Which contents of a message are meant.
+/// Selects which contents of a message to read: the final version, the original, or the receiver's reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Part {
@@ -24,7 +25,7 @@ pub(super) enum Part {
 }
 
 impl Part {
-    /// Its value in an address; empty for the default.
+    /// Returns the value of the URL parameter `part` for this variant; empty for the default.
     pub(super) const fn word(self) -> &'static str {
         match self {
             Self::Final => "",
@@ -51,9 +52,10 @@ impl Part {
 
 #[derive(Serialize)]
 pub(super) struct Revealed {
-    /// The reply, or the final payload and possibly the original.
+    /// The contents to show: either the receiver's reply, or the final payload followed by the original if that was
+    /// read.
     versions: Vec<Version>,
-    /// `None` unless it has both payloads.
+    /// The diff from the original to the final contents; `None` unless both payloads are available.
     difference: Option<Difference>,
 }
 
@@ -63,16 +65,16 @@ struct Version {
     destination: String,
     key: String,
     headers: Vec<(String, String)>,
-    /// `None` if the payload is not kept; `missing` then says why.
+    /// The formatted payload; `None` if the payload is not stored, in which case `missing` gives the reason.
     content: Option<Content>,
     missing: String,
-    /// More than the content has if only the beginning of a reply was kept.
+    /// The full size of the payload. This exceeds the size of `content` if only the start of a reply was stored.
     whole_bytes: u64,
     #[serde(skip)]
     payload: Bytes,
 }
 
-/// From the original to the final contents.
+/// The diff from a message's original contents to its final contents.
 #[derive(Serialize)]
 struct Difference {
     payload: Vec<diff::Line>,
@@ -83,7 +85,7 @@ struct Difference {
 }
 
 impl Revealed {
-    /// Each version that it reads leaves an audit row.
+    /// Reads the contents that `query` selects. Each version that is read writes an audit row.
     pub(super) async fn read(
         admin: &Admin,
         query: &Query,
@@ -112,7 +114,7 @@ impl Revealed {
         }
     }
 
-    /// Every kind of version, with markup in each text.
+    /// Returns test data with every kind of version, and with HTML markup in each text.
     #[cfg(test)]
     pub(super) fn sample(payload: Option<&str>) -> Self {
         let text = || crate::console::testing::MARKUP.to_owned();
@@ -154,7 +156,8 @@ impl Version {
                 if part != Part::Final {
                     return Ok(version);
                 }
-                // The record still has the key, and the interface's kept headers.
+                // The payload is gone, but the message's record still has the key and the headers that the interface
+                // retains.
                 let selector = MessageSelector::Sequence(query.sequence);
                 let message = admin.get_message(&query.interface, selector).await?;
                 (message.key, message.headers)

@@ -1,4 +1,5 @@
-//! The search for messages. Its text may identify a patient, so it stays in the session and the address has only an id.
+//! The console's message search. The search text may identify a patient, so it is stored in the session and the URL has
+//! only an id.
 
 use axum::http::Uri;
 use axum::response::Response;
@@ -15,14 +16,16 @@ use super::{expired, masked, redirect};
 use crate::console::{Failure, Page, link, parse_query, respond};
 use crate::session::{Posted, Visitor};
 
-/// Hits that a search looks for at first and with each "more", and in all.
+/// Number of hits that a search fetches initially, and again each time the user asks for more.
 const PAGE_HITS: usize = 50;
+/// Maximum total number of hits of one search.
 const HITS_MAX: usize = 500;
-/// Calls that one request makes. The page then continues by itself.
+/// Maximum number of search calls in one HTTP request. If the search is unfinished, the page continues it automatically
+/// with another request.
 const CALLS_MAX: usize = 2;
-/// Calls in flight while earlier hits are read again.
+/// Maximum number of concurrent calls while the hits of earlier requests are refreshed.
 const REFRESHED_AT_ONCE: usize = 16;
-/// The nodes' limit for a text.
+/// Maximum size of a search text, which is the limit that the nodes enforce.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 #[derive(Default, Deserialize, Serialize)]
@@ -32,10 +35,10 @@ pub(super) struct Form {
     prefix: String,
 }
 
-/// A search that the session keeps.
+/// A message search and its results so far, stored in the session.
 struct Search {
     form: Form,
-    /// `None` before the first response.
+    /// The hits so far; `None` until a node has first responded.
     results: Mutex<Option<SearchResults>>,
 }
 
@@ -51,7 +54,7 @@ pub(super) async fn start(visitor: Visitor, Posted(form): Posted<Form>) -> Respo
         prefix: form.prefix.trim().to_owned(),
     };
     let address = match form.q.len().max(form.prefix.len()) {
-        // To the nodes, an empty text would mean every message.
+        // Do not search for an empty text, because the nodes would match every message.
         _ if form.q.is_empty() => Ok("/search".to_owned()),
         ..=TEXT_BYTES_MAX => {
             let results = Mutex::new(None);
@@ -104,8 +107,9 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     Ok(page(&id, &search.form, results.as_ref(), limit))
 }
 
-/// Reads the hits of earlier requests again, unless they were delivered: someone may have redriven them since. Those
-/// that are no longer kept, or whose interface is another now, are removed.
+/// Re-reads the undelivered hits of earlier requests, because an operator may have redriven them since. Removes a hit
+/// if its record has expired, or if its sequence now belongs to another message because the interface was recreated or
+/// restored.
 async fn refresh(admin: &Admin, results: &mut SearchResults) -> Result<(), CallError> {
     let hits = results.hits.iter().map(|hit| &hit.message).enumerate();
     let open = hits.filter(|(_, message)| message.outcome.status != "delivered");

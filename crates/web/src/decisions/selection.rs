@@ -1,4 +1,4 @@
-//! The messages that are ticked in the message browser: a field `message` for each.
+//! Parses the selection that the message browser posts: one form field `message` for each selected message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,14 @@ use crate::session::Visitor;
 
 const MESSAGES_MAX: usize = 100;
 
-/// By the name of the interface.
+/// The messages selected in the message browser, keyed by interface name.
 #[derive(Debug, PartialEq)]
 pub(super) struct Selection(BTreeMap<String, Ticked>);
 
 #[derive(Debug, Default, PartialEq)]
 struct Ticked {
-    /// The instances that the page has shown. An empty one stands for any.
+    /// The instances of the interface that the page showed for the selected messages. An empty string matches any
+    /// instance.
     instances: BTreeSet<String>,
     sequences: BTreeSet<u64>,
 }
@@ -47,8 +48,9 @@ impl Selection {
         Ok(Self(selection))
     }
 
-    /// Reads each interface, and returns it with its sequences in order. Fails if the visitor lacks `role` on one, or if
-    /// its sequences may now be those of other messages.
+    /// Reads each selected interface, and returns it with the selected sequences in ascending order. Fails if the user
+    /// lacks `role` on an interface, or if an interface's instance has changed, so that the sequences may now belong to
+    /// other messages.
     pub(super) async fn read(
         self,
         visitor: &Visitor,

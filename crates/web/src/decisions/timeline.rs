@@ -1,4 +1,4 @@
-//! One history for all messages of an origin: the original, its redrives and its resends.
+//! Builds one timeline from all messages with the same origin: the first version, the redrives and the resends.
 
 use std::collections::BTreeSet;
 
@@ -6,34 +6,36 @@ use ordo_client::proto::{DeliveryTryKind, Message, MessageEvent, MessageEventKin
 use ordo_model::outcome::related_sequence;
 use serde::Serialize;
 
-/// Entries that are shown of the beginning and of the end of a long history.
+/// Number of entries kept from the start of a timeline that is too long to show in full.
 const FIRST_MAX: usize = 100;
+/// Number of entries kept from the end of a timeline that is too long to show in full.
 const LAST_MAX: usize = 400;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Entry {
     sequence: u64,
-    /// 0 if it is not known.
+    /// The time of the event in Unix milliseconds; 0 if unknown.
     at_ms: u64,
     title: &'static str,
     tone: &'static str,
-    /// The stage or destination; may be empty.
+    /// The stage or destination where the event happened; may be empty.
     place: String,
-    /// What the receiver's reply is called, as "AA"; may be empty.
+    /// The code of the receiver's reply, such as "AA"; may be empty.
     code: String,
     reason: String,
-    /// The sequence under which the message continues; 0 if it is the same.
+    /// The new sequence under which the message continues after this event, as after a redrive; 0 if the sequence is
+    /// unchanged.
     next_sequence: u64,
 }
 
-/// Merges the histories of `messages`, which are in order of their sequences. Oldest first.
+/// Merges the events of `messages` into one timeline, oldest first. `messages` must be sorted by sequence.
 pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut completed = BTreeSet::new();
     for (index, message) in messages.iter().enumerate() {
         let mut at_ms = 0;
         for event in &message.events {
-            // A message that was made from another repeats how it came to be.
+            // A copy repeats events of the message that it was made from. Show each such event only once.
             let is_repeated = match event.kind() {
                 Kind::Accepted => index > 0,
                 Kind::Completed => !completed.insert((event.at_ms, &event.place)),
@@ -42,10 +44,11 @@ pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
                     .is_some_and(|source| messages.iter().any(|other| other.sequence == source)),
                 _ => false,
             };
-            // An event without a time stays behind the one before it.
+            // Sort by the latest time so far, so that an event without a timestamp stays after the preceding event.
             at_ms = at_ms.max(event.at_ms);
             if !is_repeated {
-                // These are added to the history only once the destination is done with the message.
+                // `DeliveryUnavailable` events are appended to the history only when the destination has finished with
+                // the message, so they are sorted by their own timestamp.
                 let is_late = event.kind() == Kind::DeliveryUnavailable && event.at_ms > 0;
                 let at_ms = if is_late { event.at_ms } else { at_ms };
                 entries.push((at_ms, entry(message.sequence, event)));
@@ -57,7 +60,7 @@ pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
                     DeliveryTryKind::Unavailable => "Receiver unreachable",
                     DeliveryTryKind::Sent => "Sent without an answer",
                     DeliveryTryKind::Lost => "Consumer lost",
-                    // The history has the others.
+                    // The other kinds of attempt already appear among the message's events.
                     _ => continue,
                 };
                 let entry = Entry {

@@ -1,4 +1,4 @@
-//! The login page, and the pages for requests that have no visitor yet.
+//! The login page, and the error pages for requests whose user has not been identified yet.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -18,7 +18,7 @@ pub(super) struct LoginPage {
     pub(super) notice: Option<Notice>,
 }
 
-/// What is said above the form.
+/// A message that the login page shows above the form.
 #[derive(Default, Serialize)]
 pub(super) struct Notice {
     #[serde(skip)]
@@ -26,7 +26,7 @@ pub(super) struct Notice {
     tone: &'static str,
     title: &'static str,
     text: String,
-    /// What an admin can run to help.
+    /// A CLI command with which an admin can fix the failed login, if there is one.
     command: Option<String>,
     groups: Vec<String>,
     groups_warning: String,
@@ -81,13 +81,13 @@ impl IntoResponse for LoginPage {
     }
 }
 
-/// The page for a form that cannot be used.
+/// Renders the error page for a posted form that was refused, for example because of a wrong CSRF token.
 pub(crate) fn problem(problem: Problem) -> Response {
     let failure = Failure::from(problem).no_retry();
     failure.titled("This form was not accepted").into_response()
 }
 
-/// The page for a visitor of whom no node can say whether a login is needed.
+/// Renders the error page for a request without a session when no node can be asked whether a login is required.
 pub(crate) fn unreachable(error: CallError) -> Response {
     Failure::from(error).into_response()
 }

@@ -1,11 +1,12 @@
-//! The console as a client of an OpenID Connect provider: the authorization code flow with PKCE.
+//! The console as a client of an OpenID Connect provider, using the authorization code flow with PKCE.
 //!
-//! ID tokens come straight from the provider's token endpoint. Their signatures are checked by the nodes, which are
-//! asked before a session begins.
+//! ID tokens come directly from the provider's token endpoint. This module does not verify their signatures: the nodes
+//! do, and the console asks a node before creating a session.
 //!
 //! OpenID Connect Core, section 11, lets a provider ignore the scope `offline_access` unless the request has
-//! `prompt=consent`. Microsoft Entra ID does not need that, and with it refuses every user who may not give consent. So a
-//! login begins without it, and is repeated with it only if the provider has dropped the scope.
+//! `prompt=consent`. Microsoft Entra ID does not need that parameter, and if it is present, refuses every user who is
+//! not allowed to give consent. A login therefore starts without `prompt=consent`, and is repeated with the parameter
+//! only if the provider dropped the scope.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -23,49 +24,52 @@ use super::Tokens;
 use crate::config::OidcConfig;
 use crate::session::{digest, lock, random_id};
 
-/// Time that a user has at the provider.
+/// Time within which a user must complete a login at the identity provider.
 const PENDING_FOR: Duration = Duration::from_secs(10 * 60);
-/// Logins in progress. The oldest is evicted.
+/// Maximum number of logins in progress. At the limit, the oldest login is evicted.
 const PENDING_MAX: usize = 10_000;
-/// Time for which the discovery document is used.
+/// How long the provider's discovery document is cached.
 const METADATA_FOR: Duration = Duration::from_secs(10 * 60);
-/// No session lasts as long, and a larger time could overflow.
+/// Upper bound on the lifetime assumed for an ID token. No session lasts this long, and a larger duration could
+/// overflow an `Instant`.
 const VALID_FOR_MAX: Duration = Duration::from_secs(86_400);
-/// Characters of a provider's error that are shown.
+/// Maximum number of characters of a provider's error message that are shown to the user.
 const ERROR_CHARS_MAX: usize = 300;
-/// The scope that asks for a refresh token.
+/// The OAuth scope that requests a refresh token.
 const OFFLINE_ACCESS: &str = "offline_access";
 
-/// An identity provider, and the logins that are in progress at it. Errors are sentences without secrets.
+/// An OpenID Connect provider, and the logins that are in progress there. The methods return errors as human-readable
+/// messages that contain no secrets.
 pub(crate) struct Provider {
     config: OidcConfig,
     client_secret: Option<String>,
     client: ProviderClient,
     metadata: Mutex<Option<(Arc<Metadata>, Instant)>>,
-    /// The oldest first.
+    /// The logins in progress, oldest first.
     pending: Mutex<VecDeque<Pending>>,
 }
 
-/// A login that has been sent to the provider.
+/// A login for which the browser has been redirected to the provider and has not returned yet.
 pub(super) struct Pending {
-    /// The digest of its `state` together with the id of the browser that began it.
+    /// The lookup key: a hash of the OAuth `state` parameter and the id of the browser that started the login.
     key: String,
     nonce: String,
     verifier: String,
     asks_consent: bool,
     began_at: Instant,
-    /// The page to return to.
+    /// The path to which the browser returns after the login.
     pub(super) next: String,
 }
 
-/// What came of a login at the provider.
+/// The result of redeeming a login's authorization code at the provider.
 pub(super) enum Finished {
     Tokens(Tokens),
-    /// The provider gives a refresh token only if the login asks for consent.
+    /// The provider dropped the scope `offline_access` and sent no refresh token, so the login must be repeated with
+    /// `prompt=consent`.
     NeedsConsent,
 }
 
-/// The query with which the provider sends a browser back.
+/// The query parameters with which the provider redirects the browser back to the console.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Callback {
@@ -81,14 +85,15 @@ pub(super) struct Callback {
 struct TokenResponse {
     id_token: Option<String>,
     refresh_token: Option<String>,
-    /// The scopes that were granted. It may be absent if all were.
+    /// The granted scopes, separated by spaces. The provider may omit this field if all requested scopes were granted.
     scope: Option<String>,
     error: Option<String>,
     error_description: Option<String>,
 }
 
 impl Provider {
-    /// Reads the files of the configuration. The provider need not be running.
+    /// Creates the provider's client, and reads the secret and CA files that `config` names. The provider need not be
+    /// reachable yet.
     pub(crate) fn new(config: &OidcConfig) -> Result<Self, Problem> {
         let unusable = |why: &str| {
             let allowed = "a file that contains the client's secret";
@@ -98,7 +103,7 @@ impl Provider {
                 allowed,
             )
         };
-        // The path is not shown, because it may be the secret itself.
+        // The errors omit the file's path, because the operator may have put the secret itself in that setting.
         let client_secret = match config
             .client_secret_file
             .as_deref()
@@ -118,7 +123,7 @@ impl Provider {
         })
     }
 
-    /// Begins a login, and returns the provider's page for it.
+    /// Registers a pending login, and returns the provider's authorization URL to which the browser must be redirected.
     pub(super) async fn begin(
         &self,
         browser: &str,
@@ -159,7 +164,8 @@ impl Provider {
         Ok(url)
     }
 
-    /// Takes the login with this `state`, if this browser began it.
+    /// Removes and returns the pending login with this OAuth `state`. Returns `None` if the login is unknown, has
+    /// expired, or was started by another browser.
     pub(super) fn take(&self, browser: &str, state: &str) -> Option<Pending> {
         let key = key(browser, state);
         let mut pending = lock(&self.pending);
@@ -167,7 +173,7 @@ impl Provider {
         pending.remove(at).filter(|login| !login.has_expired())
     }
 
-    /// Redeems the code of a login.
+    /// Completes a login by exchanging the authorization code in `callback` for tokens.
     pub(super) async fn finish(
         &self,
         login: &Pending,
@@ -208,14 +214,14 @@ impl Provider {
         }
     }
 
-    /// Gets a new ID token.
+    /// Obtains a new ID token with a refresh token.
     pub(super) async fn renew(&self, refresh_token: &str) -> Result<Tokens, String> {
         let grant = [
             ("grant_type", "refresh_token"),
             ("refresh_token", refresh_token),
         ];
         let mut response = self.redeem(&grant).await?;
-        // Not every provider replaces it.
+        // Keep the old refresh token if the response has none, because not every provider rotates refresh tokens.
         response
             .refresh_token
             .get_or_insert_with(|| refresh_token.to_owned());
@@ -235,7 +241,8 @@ impl Provider {
             Some(secret) if is_posted => {
                 fields.extend([("client_id", id), ("client_secret", secret)])
             }
-            // RFC 6749, section 2.3.1, wants both encoded.
+            // RFC 6749, section 2.3.1, requires the client id and secret to be URL-encoded for HTTP Basic
+            // authentication.
             Some(secret) => basic = Some((encode(id), encode(secret))),
         }
         let form = serde_urlencoded::to_string(fields).expect("pairs of strings are a form");
@@ -256,7 +263,8 @@ impl Provider {
         }
     }
 
-    /// Checks that an ID token was issued for this client, and for the login with `nonce`.
+    /// Checks that the ID token in `response` was issued for this client and, if `nonce` is given, for that login.
+    /// Returns the session's tokens. The signature is left for the nodes to verify.
     fn accept(&self, response: TokenResponse, nonce: Option<&str>) -> Result<Tokens, String> {
         let token = response.id_token.ok_or("the provider sent no ID token")?;
         let bearer = token.parse::<Secret>();
@@ -304,8 +312,10 @@ impl Pending {
     }
 }
 
-/// The time left for a token that has just been received. A clock that is outside the token's lifetime is wrong, and
-/// would have it renewed for every request, or too late.
+/// Returns the remaining lifetime of an ID token that has just been received.
+///
+/// If `now` is outside the range from `iat` to `exp`, the local clock must be wrong, so the token's full lifetime is
+/// used. Trusting the clock would renew the token on every request, or too late.
 fn valid_for(claims: &Value, now: Duration) -> Duration {
     let time = |claim: &str| Some(Duration::from_secs(claims[claim].as_f64()? as u64));
     let expires = time("exp").unwrap_or_default();
@@ -318,7 +328,7 @@ fn key(browser: &str, state: &str) -> String {
     digest(&format!("{browser} {state}"))
 }
 
-/// Escapes a space as `%20`, which also suits providers that do not take `+` for one.
+/// URL-encodes `text`, with `%20` for a space, because some providers do not decode `+` as a space.
 fn encode(text: &str) -> String {
     let encoded: String = form_urlencoded::byte_serialize(text.as_bytes()).collect();
     encoded.replace('+', "%20")

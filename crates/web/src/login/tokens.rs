@@ -1,4 +1,4 @@
-//! The token that a session presents to the nodes, and its renewal.
+//! The token with which a console session authenticates to the nodes, and the token's renewal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,19 +9,20 @@ use tokio::time::Instant;
 
 use crate::app::App;
 
-/// Time before its expiry from which an ID token is renewed, unless that is more than half of its lifetime.
+/// An ID token is renewed this long before it expires, or halfway through its lifetime if that is later.
 const RENEW_BEFORE: Duration = Duration::from_secs(60);
-/// Pause after a renewal that failed.
+/// Delay before a failed token renewal is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Tokens {
     pub(super) bearer: Secret,
-    /// The provider's refresh token, and the time from which to use it.
+    /// The provider's refresh token, and the time at which renewal is due; `None` if the bearer token cannot be
+    /// renewed.
     refresh: Option<(String, Instant)>,
 }
 
 impl Tokens {
-    /// A token that is used for as long as it is valid.
+    /// Wraps a token that is never renewed, such as one that the user pasted into the login form.
     pub(crate) const fn fixed(bearer: Secret) -> Self {
         Self {
             bearer,
@@ -29,7 +30,8 @@ impl Tokens {
         }
     }
 
-    /// An ID token that expires after `valid_for`.
+    /// Wraps an ID token that expires after `valid_for`. With a `refresh` token, the ID token is renewed shortly before
+    /// then.
     pub(super) fn renewable(bearer: Secret, valid_for: Duration, refresh: Option<String>) -> Self {
         let due_at = Instant::now() + valid_for - RENEW_BEFORE.min(valid_for / 2);
         Self {
@@ -39,7 +41,8 @@ impl Tokens {
     }
 }
 
-/// A session's token, renewed if that is due. If the provider does not renew it, the session ends when it expires.
+/// Returns a session's bearer token, after renewing it if renewal is due. If the renewal fails, the old token stays in
+/// use, and the session ends when that token expires unless a retry succeeds first.
 pub(crate) async fn current_token(app: &App, tokens: &Arc<Mutex<Tokens>>) -> Option<Secret> {
     let mut tokens = Arc::clone(tokens).lock_owned().await;
     let (provider, refresh) = match (&app.provider, &tokens.refresh) {
@@ -48,7 +51,7 @@ pub(crate) async fn current_token(app: &App, tokens: &Arc<Mutex<Tokens>>) -> Opt
         }
         _ => return Some(tokens.bearer.clone()),
     };
-    // In a task, so that the next refresh token is not lost if the browser goes away.
+    // Renew in a separate task, so that a rotated refresh token is not lost if the browser disconnects.
     let renewal = tokio::spawn(async move {
         match provider.renew(&refresh).await {
             Ok(renewed) => *tokens = renewed,

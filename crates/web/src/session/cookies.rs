@@ -1,4 +1,4 @@
-//! The two cookies, each of which holds a random id.
+//! The console's session cookie and login cookie, each of which holds a random id.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,22 +10,23 @@ use axum::response::Response;
 use cookie::{Cookie, SameSite};
 use url::Url;
 
-/// Length of an id.
+/// Length of the base64-encoded random id in a cookie.
 const ID_BYTES: usize = 43;
 
-/// What a cookie is for.
+/// Identifies one of the console's two cookies.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
     Session,
-    /// Ties a login in progress to the browser that began it.
+    /// The cookie that ties a login in progress to the browser that started it.
     Login,
 }
 
-/// A cookie for the response, where an extractor has begun a session.
+/// A slot in the request's extensions for a `Set-Cookie` value. An extractor cannot change the response, so when it
+/// creates a session, it leaves the cookie here for middleware to send.
 #[derive(Clone, Default)]
 pub(super) struct NewCookie(pub(super) Arc<OnceLock<HeaderValue>>);
 
-/// The layer that sends a [`NewCookie`].
+/// Middleware that gives each request an empty [`NewCookie`] slot, and adds any cookie left there to the response.
 pub(crate) async fn send_new(mut request: Request, next: Next) -> Response {
     let new = NewCookie::default();
     request.extensions_mut().insert(new.clone());
@@ -37,10 +38,11 @@ pub(crate) async fn send_new(mut request: Request, next: Next) -> Response {
 }
 
 impl Purpose {
-    /// The id that a request to the server at `url` presents.
+    /// Returns the id in this cookie of a request, or `None` if the cookie is missing or malformed. `url` is the
+    /// server's own URL, which determines the cookie's name.
     pub(crate) fn read(self, url: &Url, headers: &HeaderMap) -> Option<String> {
         let name = self.name(url);
-        // The cookies of other applications on this host need not be ASCII.
+        // Decode lossily, because the header may include non-ASCII cookies of other applications on this host.
         let lines = headers.get_all(COOKIE).iter();
         let lines = lines.map(|line| String::from_utf8_lossy(line.as_bytes()));
         let mut cookies = lines.flat_map(Cookie::split_parse).flatten();
@@ -52,12 +54,14 @@ impl Purpose {
         found.map(|cookie| cookie.value().to_owned())
     }
 
-    /// The value of `Set-Cookie` that stores an id until the browser closes, or removes the cookie.
+    /// Returns the `Set-Cookie` value that stores `id` until the browser closes, or that removes the cookie if `id` is
+    /// `None`.
     pub(crate) fn set(self, url: &Url, id: Option<&str>) -> HeaderValue {
         let mut cookie = Cookie::build((self.name(url), id.unwrap_or_default()))
             .path("/")
             .http_only(true)
-            // With Strict, links from alerts and the redirect from the provider would arrive without it.
+            // With `Strict`, the browser would omit the cookie when following a link in an alert or the identity
+            // provider's redirect.
             .same_site(SameSite::Lax)
             .secure(url.scheme() == "https")
             .build();
@@ -67,7 +71,8 @@ impl Purpose {
         HeaderValue::try_from(cookie.to_string()).expect("names and ids are printable ASCII")
     }
 
-    /// Browsers share cookies between the ports of a host, so the name tells its servers apart.
+    /// Returns the cookie's name. The name includes the port, because browsers share cookies between all ports of a
+    /// host, and several servers may run on one host.
     fn name(self, url: &Url) -> String {
         let prefix = if url.scheme() == "https" {
             "__Host-"

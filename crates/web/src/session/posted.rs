@@ -1,4 +1,4 @@
-//! Reads a posted form, once its CSRF token has been checked.
+//! Reads a posted form and verifies its CSRF token.
 
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts as _, Request};
@@ -14,13 +14,13 @@ use crate::body;
 use crate::login::page;
 use crate::problem::Problem;
 
-/// The field that carries the token.
+/// The name of the form field that carries the CSRF token.
 const CSRF: &str = "csrf";
-/// Large enough for an edited payload with every byte escaped.
+/// Maximum size of a posted form: enough for an edited payload with every byte percent-encoded.
 const FORM_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The fields of a form that a page of this session has posted, without the field `csrf`. A form with repeated fields
-/// is read as `Vec<(String, String)>`.
+/// Extractor for a posted form whose CSRF token matches the session's. `T` receives all fields except `csrf`. For a
+/// form with repeated fields, use `Vec<(String, String)>`.
 pub(crate) struct Posted<T>(pub(crate) T);
 
 impl<T: DeserializeOwned> FromRequest<App> for Posted<T> {
@@ -34,7 +34,7 @@ impl<T: DeserializeOwned> FromRequest<App> for Posted<T> {
     }
 }
 
-/// Reads a form whose field `csrf` must be `csrf`.
+/// Reads and deserializes a form. Fails with 403 unless the form's field `csrf` equals the argument `csrf`.
 pub(crate) async fn read_form<T: DeserializeOwned>(
     body: Body,
     bytes_max: usize,
@@ -48,7 +48,7 @@ pub(crate) async fn read_form<T: DeserializeOwned>(
         ));
     }
     let fields = serde_urlencoded::Deserializer::new(form_urlencoded::parse(&form));
-    // The parser's own text may quote a value.
+    // Replace the parser's error message, which may quote a submitted value.
     serde_path_to_error::deserialize(fields).map_err(|error| {
         let text = match error.path().to_string().as_str() {
             "." => "a field of the form is missing or repeated".to_owned(),

@@ -1,4 +1,4 @@
-//! The sessions by their ids, with the limits on their number and lifetime.
+//! The table of console sessions, keyed by id, with limits on their number and lifetime.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -8,13 +8,15 @@ use tokio::time::Instant;
 
 use super::{Session, digest, lock, random_id};
 
-/// Time after which a login ends, however much it is used.
+/// Maximum lifetime of a logged-in session, regardless of activity.
 const LIFETIME_MAX: Duration = Duration::from_secs(12 * 3_600);
-/// Sessions in all, of one identity, and without a login. The least recently used one is evicted.
+/// Maximum total number of sessions. At this limit and at the two below, the least recently used session is evicted.
 const SESSIONS_MAX: usize = 10_000;
+/// Maximum number of sessions of one logged-in identity.
 const PER_IDENTITY_MAX: usize = 50;
+/// Maximum number of sessions without a login.
 const ANONYMOUS_MAX: usize = 1_000;
-/// Least time between two searches for sessions that have ended.
+/// Minimum interval between two sweeps that remove expired sessions.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 
 pub(crate) struct Sessions {
@@ -24,7 +26,7 @@ pub(crate) struct Sessions {
 
 #[derive(Default)]
 struct Table {
-    /// By the digest of their ids.
+    /// The sessions, keyed by the hash of the session id.
     entries: HashMap<String, Entry>,
     swept_at: Option<Instant>,
 }
@@ -43,7 +45,7 @@ impl Sessions {
         }
     }
 
-    /// Adds a session, and returns its new id.
+    /// Adds a session, and returns the new session id. Evicts an old session if a limit is reached.
     pub(crate) fn insert(&self, session: Arc<Session>) -> String {
         let id = random_id();
         let now = Instant::now();
@@ -64,7 +66,8 @@ impl Sessions {
         id
     }
 
-    /// Finds a session that has not ended. A page that refreshes itself does not keep a login alive.
+    /// Returns the session with this id unless it has expired, and resets the session's idle timer. An automatic page
+    /// refresh (`is_refresh`) does not reset the timer of a logged-in session.
     pub(crate) fn find(&self, id: &str, is_refresh: bool) -> Option<Arc<Session>> {
         let mut table = lock(&self.table);
         if table.swept_at.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {
@@ -90,7 +93,7 @@ impl Sessions {
 }
 
 impl Table {
-    /// Removes the least recently used of some sessions if there are `max` of them.
+    /// If at least `max` sessions satisfy the predicate `counts`, removes the least recently used of them.
     fn evict_if_full(&mut self, max: usize, counts: impl Fn(&Session) -> bool) {
         let counted = || {
             self.entries

@@ -1,4 +1,4 @@
-//! Who requests a page.
+//! Identifies the user who requests a console page, from the session cookie.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -18,15 +18,16 @@ use super::{Session, lock};
 use crate::app::App;
 use crate::login::{self, page};
 
-/// The header of a request by which a page refreshes itself.
+/// The request header that marks a page's automatic refresh, as opposed to a request by the user.
 pub(crate) const REFRESH: &str = "ordo-refresh";
-/// The actor in the audit rows of a visitor without an identity.
+/// The actor that the audit trail records for a console user without an identity.
 const ACTOR: &str = "console";
-/// Time limit for asking who a caller is. Every page waits for that.
+/// Timeout for asking a node for the user's identity and roles. The timeout is short because every page waits for this
+/// call.
 const CALLER_WITHIN: Duration = Duration::from_secs(4);
 
-/// The visitor of a page, as a node has just confirmed it. Without a valid session the response is a redirect to the
-/// login page.
+/// Extractor for the user who requests a console page. A node confirms the user's identity and roles on every request.
+/// Without a valid session, the request is redirected to the login page.
 #[derive(Clone)]
 pub(crate) struct Visitor {
     session: Arc<Session>,
@@ -36,18 +37,18 @@ pub(crate) struct Visitor {
 }
 
 impl Visitor {
-    /// Administrative calls with the visitor's token.
+    /// Returns an admin client that authenticates with the user's token.
     pub(crate) fn admin(&self) -> Admin {
         self.admin_because("")
     }
 
-    /// The same, with a reason for the audit rows of changes.
+    /// Like `admin`, but changes are recorded in the audit trail with `why` as their reason.
     pub(crate) fn admin_because(&self, why: &str) -> Admin {
         let admin = self.cluster().admin().timeout(self.timeout);
         admin.on_behalf_of(ACTOR, why)
     }
 
-    /// The cluster, with the visitor's token.
+    /// Returns the cluster client that authenticates with the user's token.
     pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -56,7 +57,7 @@ impl Visitor {
         &self.caller
     }
 
-    /// A name to show.
+    /// Returns the user's display name, or "anonymous" without a login.
     pub(crate) fn name(&self) -> &str {
         if self.is_logged_in() {
             &self.caller.display_name
@@ -69,34 +70,36 @@ impl Visitor {
         self.session.is_logged_in()
     }
 
-    /// Returns true if the nodes would let the visitor act in `role` on `interface`, which may also be a prefix. Empty
-    /// stands for all interfaces and the cluster itself. It decides only what is shown.
+    /// Returns true if the nodes would let the user act in `role` on `interface`, which may also be a name prefix. An
+    /// empty `interface` stands for all interfaces and the cluster itself. The result only controls what the console
+    /// offers; the nodes enforce the roles.
     pub(crate) fn may(&self, role: Role, interface: &str) -> bool {
         has_role(&self.caller, role, |prefix| interface.starts_with(prefix))
     }
 
-    /// Like [`Self::may`], for at least one prefix.
+    /// Like [`Self::may`], but returns true if the user has `role` in any scope.
     pub(crate) fn may_somewhere(&self, role: Role) -> bool {
         has_role(&self.caller, role, |_| true)
     }
 
-    /// The value of the field `csrf`, which every posted form needs.
+    /// Returns the session's CSRF token, which every posted form must carry in the field `csrf`.
     pub(crate) fn csrf(&self) -> &str {
         &self.session.csrf
     }
 
-    /// Keeps a value in the session, and returns an id for it that may be part of a URL. Only the most recently used
-    /// values stay.
+    /// Stores a value in the session, and returns a random id for it that is safe to put in a URL. The session retains
+    /// only the most recently used values.
     pub(crate) fn keep<T: Any + Send + Sync>(&self, value: T) -> String {
         self.session.keep(value)
     }
 
-    /// Drops all but the `most` recently used of the kept values for which `counts` is true.
+    /// Among the session's stored values of type `T` that satisfy `counts`, keeps the `most` most recently used ones
+    /// and evicts the rest.
     pub(crate) fn limit<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
         self.session.limit(most, counts);
     }
 
-    /// The value with this id, if the session still has it.
+    /// Returns the value that was stored under `id`, or `None` if the session does not have it.
     pub(crate) fn kept<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
         self.session.kept(id)
     }
@@ -148,24 +151,25 @@ impl FromRequestParts<App> for Visitor {
     }
 }
 
-/// Checks a session's credentials again. Returns `None` if they are no longer valid.
+/// Revalidates an existing session's credentials with a node. Returns `None` if they are no longer valid.
 async fn resume(app: &App, session: Arc<Session>) -> Option<Visitor> {
     let cluster = match &session.tokens {
         Some(tokens) => app.cluster_as(login::current_token(app, tokens).await?),
         None => app.anonymous_cluster()?,
     };
     match ask_caller(app, &cluster).await {
-        // Where roles are not required, an invalid token is not refused but has no identity.
+        // If the nodes do not enforce roles, they do not refuse an invalid token, but report an empty identity. A
+        // changed identity therefore ends the session.
         Ok(caller) if caller.identity != session.identity => return None,
         Ok(caller) => *lock(&session.caller) = Arc::new(caller),
         Err(error) if is_refused(&error) => return None,
-        // An outage logs nobody out. The page's own calls fail, too, and it explains that.
+        // Keep the session during an outage. The page's own calls will fail too, and the page will explain the outage.
         Err(_) => {}
     }
     Some(Visitor::new(app, session, cluster))
 }
 
-/// Begins a session without a login. Returns `None` if the server or the nodes require one.
+/// Creates an anonymous session. Returns `None` if this server or the nodes require a login.
 async fn begin_anonymous(app: &App, cookie: NewCookie) -> Result<Option<Visitor>, CallError> {
     let Some(cluster) = app.anonymous_cluster() else {
         return Ok(None);
@@ -180,7 +184,7 @@ async fn begin_anonymous(app: &App, cookie: NewCookie) -> Result<Option<Visitor>
     Ok(Some(Visitor::new(app, session, cluster)))
 }
 
-/// Asks a node who makes the calls to `cluster`.
+/// Asks a node for the identity and roles that belong to the credentials of `cluster`.
 pub(crate) async fn ask_caller(
     app: &App,
     cluster: &Cluster,
@@ -204,7 +208,7 @@ fn is_refused(error: &CallError) -> bool {
     matches!(error, CallError::Refused(refusal) if refusal.code == Code::Unauthenticated)
 }
 
-/// After many failed authentications from one address, this is how nodes refuse further ones.
+/// Returns true if the nodes rate-limited the call, as they do after many failed authentications from one address.
 fn is_limited(error: &CallError) -> bool {
     matches!(error, CallError::Unsent(last) if last.reason == Reason::RateLimited)
 }

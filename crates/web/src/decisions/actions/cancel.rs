@@ -1,4 +1,4 @@
-//! Canceling a message, for all destinations or for one.
+//! The console action that cancels a message, for all destinations or for one.
 
 use ordo_client::MessageSelector;
 use ordo_client::proto::{CancelMessageRequest, MessageStatus};

@@ -1,8 +1,10 @@
-//! Redriving or discarding several dead letters: all that match a filter, or those that were ticked in a list.
+//! The console actions that redrive or discard several dead letters: all that match a filter, or those selected in a
+//! list.
 //!
-//! Both have the same preview and result, and differ in their calls. A filter may match any number of dead letters, so
-//! a [`DeadLetterPlan`] changes them in bulk, interface by interface. The nodes have no filter for a list, so ticked dead letters
-//! are changed one by one, each at the turn that the preview showed. A redrive of messages with keys is a repair instead.
+//! Both kinds have the same preview and result, but make different calls. A filter may match any number of dead
+//! letters, so a [`DeadLetterPlan`] changes them in bulk, interface by interface. The nodes cannot filter by an
+//! explicit list, so selected dead letters are changed one by one, each conditional on the turn that the preview
+//! showed. A redrive of messages with keys runs as a repair instead.
 
 mod form;
 
@@ -30,17 +32,21 @@ use crate::decisions::{EXACT_REASONS_MAX, dead_letters_of, masked, require};
 use crate::places;
 use crate::session::Visitor;
 
-/// A preview tries the action on at most so many interfaces, and on no more than have so many dead letters.
+/// Maximum number of interfaces on which a preview makes a dry run.
 const TRIED_INTERFACES_MAX: usize = 32;
+/// Maximum total number of dead letters on the interfaces of a preview's dry run. The first interface is always
+/// included.
 const TRIED_DEAD_LETTERS_MAX: u64 = 2_000;
-/// Dead letters of one redrive whose preview plans the order of their keys.
+/// Maximum number of dead letters for which a redrive is planned as a repair, which preserves the order within each
+/// key. A larger redrive only gets a warning.
 const PLANNED_MAX: u64 = 10_000;
-/// Reasons that a preview names.
+/// Maximum number of dead letter groups whose reasons a preview lists.
 const REASONS_MAX: usize = 3;
-/// Calls that a preview has in flight.
+/// Maximum number of concurrent calls while a preview reads the selected dead letters.
 const EXAMINED_AT_ONCE: usize = 8;
 
-/// A dead letter, and what its redrive would do if it can be changed now.
+/// A dead letter with the predicted effect of redriving it. The forecast is `None` if the dead letter cannot be changed
+/// now.
 type Examined = (DeadLetter, Option<Forecast>);
 
 #[derive(Deserialize)]
@@ -48,7 +54,7 @@ struct Query {
     all: Option<String>,
 }
 
-/// Prepares an action on all dead letters that match the filter in the address.
+/// Prepares a redrive or discard of all dead letters that match the filter in the URL.
 pub(super) async fn matching(
     visitor: &Visitor,
     action: DeadLetterAction,
@@ -148,7 +154,8 @@ pub(super) async fn matching(
     Ok(Action { progress, ..action })
 }
 
-/// Prepares an action on the dead letters in the form. The address has the list's filter.
+/// Prepares a redrive or discard of the dead letters selected in `form`. The URL carries the list's filter, for the
+/// link back to the list.
 pub(super) async fn ticked(
     visitor: &Visitor,
     uri: &Uri,
@@ -236,7 +243,7 @@ pub(super) async fn ticked(
     }))
 }
 
-/// Fails if all of the `planned` dead letters were examined, and the action would leave out each one.
+/// Fails if the dry run (`effect`) examined all of the `planned` dead letters and would change none of them.
 fn require_effect(planned: u64, effect: Effect) -> Result<(), Failure> {
     if effect.changed > 0 || effect.examined < planned {
         return Ok(());
@@ -252,7 +259,7 @@ fn messages(count: u64) -> String {
     counted(count, "message")
 }
 
-/// The verb of an action, and its past participle.
+/// Returns the verb for `action` and the verb's past participle.
 fn words(action: DeadLetterAction) -> (&'static str, &'static str) {
     match action {
         DeadLetterAction::Redrive => ("Redrive", "redriven"),
@@ -260,8 +267,8 @@ fn words(action: DeadLetterAction) -> (&'static str, &'static str) {
     }
 }
 
-/// Begins the preview of an action on `count` dead letters. `effect` may be that of only some of them, and
-/// without `has_key_order` its `overtaken_by_key` may be too low.
+/// Builds the common part of the preview for an action on `count` dead letters. `effect` may cover only the first of
+/// them. If `has_key_order` is false, `effect.overtaken_by_key` may be too low.
 fn preview_of(
     action: DeadLetterAction,
     count: u64,
@@ -287,7 +294,8 @@ fn preview_of(
             number(count)
         ));
     }
-    // Disorder within a key is a warning instead.
+    // Leave the messages that arrive out of order within their key out of the list of effects, because they get a
+    // warning below.
     let others = Effect {
         overtaken_by_key: 0,
         ..effect
@@ -379,7 +387,8 @@ fn plan_preview(plan: &DeadLetterPlan, tried: &dead_letters::Outcome) -> Preview
     preview
 }
 
-/// Reads the dead letters that still exist. What cannot be redriven cannot be discarded either, so both need a forecast.
+/// Reads those of the named dead letters that still exist, and forecasts a redrive of each. A discard uses the forecast
+/// too, because a dead letter that cannot be redriven cannot be discarded either.
 async fn examine(admin: Admin, names: BTreeSet<Name>) -> Result<Vec<Examined>, Failure> {
     let reads = stream::iter(names).map(|name| read(admin.clone(), name));
     let found: Vec<_> = reads.buffered(EXAMINED_AT_ONCE).try_collect().await?;
@@ -396,7 +405,7 @@ async fn examine(admin: Admin, names: BTreeSet<Name>) -> Result<Vec<Examined>, F
 
 async fn read(admin: Admin, name: Name) -> Result<Option<DeadLetter>, Failure> {
     let (name, sequence, destination, shown) = name;
-    // Nodes before version 0.3 give a dead letter no instance.
+    // Take the instance from the interface, because nodes before version 0.3 do not report it in a dead letter.
     let interface = admin.get_interface(&name).await?;
     require_instance(&shown, &interface)?;
     let dead_letters = dead_letters_of(&admin, &name, sequence).await?;
@@ -431,8 +440,8 @@ fn row(action: DeadLetterAction, dead_letter: &DeadLetter, redrive: &Forecast) -
     }
 }
 
-/// Changes one after the other, so that redrives reach the tail in order of origin. After a failure, the interface's
-/// remaining redrives are left out: they would overtake the one that failed.
+/// Redrives or discards the dead letters one at a time, so that redrives reach the tail in order of origin. After a
+/// redrive fails, the remaining redrives on that interface are skipped, because they would overtake the failed one.
 async fn execute(
     admin: Admin,
     action: DeadLetterAction,
@@ -499,7 +508,8 @@ async fn change(
     Ok(())
 }
 
-/// Says what was done to `planned` dead letters. With `is_unknown`, `effect` is a minimum.
+/// Builds the outcome of an action on `planned` dead letters. `is_unknown` means that some calls had an unknown
+/// outcome, so the counts in `effect` are lower bounds.
 fn result(
     action: DeadLetterAction,
     planned: u64,

@@ -1,4 +1,4 @@
-//! Retrying, skipping and discarding one message.
+//! The console actions that retry, skip or discard one message.
 
 use ordo_client::proto::{
     DeadLetter, Decision, DiscardDeadLetterRequest, MessageEdit, MessageStatus,
@@ -56,7 +56,8 @@ pub(super) async fn retry(visitor: &Visitor, target: &Target) -> Result<Action, 
     retrying(visitor, preview, subject, None, Vec::new()).await
 }
 
-/// Runs a message again, as a repair if it could pass a later message of its key or undo an edit.
+/// Prepares the action that runs a message again, with new contents if `edit` is given and a new key if `key` is not
+/// empty. The action is a repair if a plain retry could reorder the messages of a key or undo an edit.
 pub(super) async fn retrying(
     visitor: &Visitor,
     preview: Preview,
@@ -97,7 +98,7 @@ pub(super) async fn retrying(
     Ok(deciding(preview, subject, decision, edit))
 }
 
-/// Describes what running a message again does to the order.
+/// Builds the preview for retrying or redriving a message, which describes the effect on the delivery order.
 pub(super) async fn retry_preview(
     admin: &Admin,
     subject: &Subject,
@@ -235,7 +236,8 @@ pub(super) async fn discard(visitor: &Visitor, target: &Target) -> Result<Action
     }))
 }
 
-/// The action that carries out a decision at the turn or generation of the subject.
+/// Builds the action that executes `decision`, conditional on the turn or key hold generation with which `subject` was
+/// read.
 fn deciding(
     preview: Preview,
     subject: Subject,
@@ -317,7 +319,8 @@ async fn decide(
     }
 }
 
-/// Redrives a dead letter only where the preview said: in place if it was not released then.
+/// Builds a redrive request that can do only what the preview showed. If the message was unreleased at that time (the
+/// turn is not 0), the request fails rather than redriving at the tail.
 pub(super) fn redrive_request(dead_letter: &DeadLetter) -> RedriveDeadLetterRequest {
     RedriveDeadLetterRequest {
         interface: dead_letter.interface.clone(),

@@ -1,4 +1,5 @@
-//! Resuming the delivery to a destination, or all deliveries of a problem, and skipping a destination's next message.
+//! The console actions that resume delivery, for one destination or for all destinations of a problem, and that skip a
+//! destination's next message.
 
 use axum::http::{StatusCode, Uri};
 use ordo_client::proto::{DestinationState, Interface, Role};
@@ -132,7 +133,7 @@ pub(super) async fn skip(visitor: &Visitor, mut target: Target) -> Result<Action
     decide::skip(visitor, &target).await
 }
 
-/// The destination that an address names, or else the first one that is held or suspended.
+/// Returns the destination that `target` names, or else the interface's first held or suspended destination.
 fn blocked<'a>(interface: &'a Interface, target: &Target) -> Result<&'a DestinationState, Failure> {
     let mut all = interface.destinations.iter();
     let first = all.find(|state| state.held || state.suspended_ms > 0);
@@ -251,7 +252,8 @@ fn outcome(resumed: ResumeOutcome) -> Outcome {
     let text = format!("The console {}.", resumed.sentence());
     let failures = resumed.failures.into_iter();
     let failures = failures.map(|failure| Row::failure(failure.interface, 0, failure.error));
-    // A delivery that was attempted automatically in the meantime has had what resuming would give it.
+    // Count a delivery that was retried automatically since the preview as changed, because resuming would have had the
+    // same effect.
     let has_changed = resumed.resumed + resumed.retried > 0;
     Outcome::of_many(text, has_changed, failures.collect()).with_failed(resumed.failed as usize)
 }

@@ -1,4 +1,5 @@
-//! Recording that messages which a receiver rejected after their delivery need no resend.
+//! The console action that dismisses late rejections: it records that messages which a receiver rejected after delivery
+//! need no resend.
 
 use ordo_client::proto::DismissRejectionsRequest;
 use ordo_client::{Admin, CallError};
@@ -10,7 +11,8 @@ use super::{Action, Outcome, Preview, counted, nothing_to_do};
 use crate::console::{Failure, link, number};
 use crate::session::Visitor;
 
-/// Without a sequence, it is about all open rejections of the destination.
+/// Prepares the dismissal of a late rejection. If `target` has no sequence, the action dismisses all open rejections of
+/// the destination.
 pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let interface = target.read_interface(visitor).await?;
     let state = target.destination_in(&interface)?;

@@ -1,4 +1,4 @@
-//! Editing a message: revealing its contents, the editor, and the preview with a diff.
+//! The console action that edits a message: reading the contents, the editor page, and the preview with a diff.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,31 +19,33 @@ use crate::decisions::editable::{self, Editable};
 use crate::decisions::{diff, expired, masked, redirect, require};
 use crate::session::{Posted, Visitor, lock};
 
-/// A message that is being edited. The session keeps it, so that the turn is the one at which the contents were read.
+/// A message that is being edited. The draft is stored in the session, so that the edit is conditional on the turn at
+/// which the contents were read.
 struct Draft {
     subject: Subject,
     payload: Payload,
-    /// The contents as they were read.
+    /// The message's contents before the edit, against which the diff is computed.
     original: Texts,
-    /// What the editor sent last.
+    /// The form fields that the editor last submitted.
     edited: Mutex<Texts>,
 }
 
-/// The payload of a draft.
+/// The payload of a message that is being edited.
 enum Payload {
     Text(Editable),
-    /// A multipart order, which an edit as text would break. The editor changes only its headers and key.
+    /// A multipart order, whose encoding would be corrupted by editing as text. The editor can change only the headers
+    /// and the key.
     Order(Bytes),
 }
 
-/// The fields of the editor.
+/// The form fields of the message editor.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Texts {
     draft: String,
     payload: String,
     headers: String,
-    /// Empty keeps the key.
+    /// The message's new key; empty to keep the current key.
     key: String,
     repeat_later: bool,
 }
@@ -53,7 +55,8 @@ struct Query {
     draft: Option<String>,
 }
 
-/// Shows the editor of a draft, or else asks before the contents are revealed.
+/// Shows the editor for the draft that the URL names. Without a draft, shows a page that asks whether to reveal the
+/// message's contents.
 pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
     respond(&visitor, shown(&visitor, &uri).await)
 }
@@ -72,7 +75,7 @@ async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     Ok(page(&subject, None, ""))
 }
 
-/// Reads the contents, which is audited, and goes to the editor.
+/// Reads the message's contents into a new draft and redirects to the editor. The read is audited.
 pub(super) async fn open(visitor: Visitor, uri: Uri, _: Posted<Vec<(String, String)>>) -> Response {
     let address = opened(&visitor, &uri).await;
     redirect(&visitor, address.map_err(Failure::no_retry))
@@ -122,7 +125,7 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
     })))
 }
 
-/// Goes to the preview of what the editor sent, or back to the editor with an error.
+/// Handles the editor's form: redirects to the preview of the edit, or shows the editor again if the input is invalid.
 pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> Response {
     let draft = match kept(&visitor, &texts.draft) {
         Ok(draft) => draft,
@@ -204,7 +207,8 @@ impl Payload {
     }
 }
 
-/// The command that edits the message with a file; empty if there is none.
+/// Returns the CLI command that replaces the message's payload with a file, or an empty string if there is no such
+/// command.
 fn command(subject: &Subject) -> String {
     subject.command("edit --payload FILE", Some("edit --payload FILE"))
 }
@@ -212,7 +216,8 @@ fn command(subject: &Subject) -> String {
 type Diffs = Vec<(&'static str, Vec<diff::Line>)>;
 
 impl Draft {
-    /// Returns the new contents and how they differ, or a sentence about what is wrong with them.
+    /// Converts the editor's fields into a message edit and its diffs. Returns an error message for the user if the
+    /// input is invalid or changes nothing.
     fn apply(&self, texts: &Texts) -> Result<(MessageEdit, Diffs), String> {
         let (payload, text) = match &self.payload {
             Payload::Text(editable) => (
@@ -262,7 +267,8 @@ async fn find(visitor: &Visitor, target: &Target) -> Result<Subject, Failure> {
         let text = format!("{} has not failed, so it cannot be edited.", subject.name());
         return Err(nothing_to_do(text));
     }
-    // Refuses what could not be retried, before anyone has typed an edit.
+    // Prepare a dummy edit and discard it, so that a message that cannot be retried is refused before the user types
+    // anything.
     action(
         visitor,
         subject.clone(),
@@ -283,7 +289,8 @@ fn editor_link(id: &str) -> String {
     link("/actions/edit", &[("draft", id)])
 }
 
-/// The editor with a draft's id, payload and texts, or without them the question whether to reveal the contents.
+/// Builds the editor page from `draft`, which is (draft id, payload, form fields). With `None`, the page instead asks
+/// whether to reveal the contents.
 fn page(subject: &Subject, draft: Option<(&str, &Payload, &Texts)>, error: &str) -> Page {
     let values = json!({
         "preview": subject.preview("Edit"),

@@ -1,27 +1,30 @@
-//! What redriving particular dead letters would do to the order.
+//! Predicts how redriving particular dead letters would affect the delivery order.
 
 use ordo_client::proto::{DeadLetter, DeadLetterFilter, Redrive, RedriveDeadLettersRequest};
 use ordo_client::{Admin, CallError};
 use ordo_model::stages;
 use std::collections::BTreeMap;
 
-/// A dry run reads every earlier dead letter of the interface, so it is made only if there are at most so many.
+/// Maximum number of dead letters that a dry run may have to read. A dry run reads every earlier dead letter of the
+/// interface, so above this limit the forecast is estimated instead.
 const READ_MAX: u64 = 10_000;
 
-/// The warning for a forecast without `overtaken_by_key`.
+/// The warning that a preview shows when a forecast's `overtaken_by_key` is unknown.
 pub(super) const KEY_ORDER_UNKNOWN: &str = "The order within keys is unknown, because later records have expired \
                                             or the interface has too many dead letters.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Forecast {
     pub(super) in_place: bool,
-    /// Released messages that it comes behind.
+    /// Number of later messages that are already released, and so will be delivered before the redriven message.
     pub(super) overtaken_by: u64,
-    /// Those with the same key; `None` if they were not counted.
+    /// Number of later messages with the same key that will be delivered before the redriven message; `None` if
+    /// unknown.
     pub(super) overtaken_by_key: Option<u64>,
 }
 
-/// Returns a forecast for each of some dead letters of one interface, or `None` for one that cannot be changed now.
+/// Returns a redrive forecast for each of `dead_letters`, which must belong to one interface. An element is `None` if
+/// that dead letter cannot be changed now.
 pub(super) async fn of(
     admin: &Admin,
     dead_letters: &[DeadLetter],
@@ -39,7 +42,7 @@ pub(super) async fn of(
             .map(|dead_letter| estimate(dead_letter, interface.watermark));
         return Ok(estimated.collect());
     }
-    // A node makes a dry run only for a filter, so the dead letters are selected by the time in which they failed.
+    // A node's dry run takes a filter, not a list, so select the dead letters by the time range in which they failed.
     let times = || {
         dead_letters
             .iter()
@@ -63,7 +66,7 @@ pub(super) async fn of(
         .collect())
 }
 
-/// Warns of the stages that these redrives need and no worker serves.
+/// Returns warnings about the stages that redriving `dead_letters` would need and that no worker serves.
 pub(super) async fn unserved(
     admin: &Admin,
     dead_letters: &[DeadLetter],

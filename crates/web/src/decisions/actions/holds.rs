@@ -1,4 +1,4 @@
-//! One decision about all holds of a problem, or all messages of an outage.
+//! The console action that applies one decision to all holds of a problem, or to all messages affected by an outage.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Pausing and resuming an interface.
+//! The console actions that pause and resume an interface.
 
 use ordo_client::proto::UpdateInterfaceRequest;
 use ordo_model::command::about;
@@ -9,7 +9,8 @@ use super::{Action, Outcome, Preview, nothing_to_do, operator_holds};
 use crate::console::{Failure, link, number};
 use crate::session::Visitor;
 
-/// Prepares to pause the interface, or else to resume it. Either ends a drain.
+/// Prepares to pause the interface if `pause` is true, and otherwise to resume it. Both actions also clear the
+/// `draining` setting.
 pub(super) async fn prepare(
     visitor: &Visitor,
     target: &Target,

@@ -1,4 +1,5 @@
-//! Putting an operator hold on a destination, and ending that of one destination or all those of a problem.
+//! The console actions that put an operator hold on a destination, and that end the operator hold of one destination or
+//! of all destinations of a problem.
 
 use axum::http::{StatusCode, Uri};
 use ordo_client::proto::{DestinationState, Interface, Role};
@@ -17,7 +18,8 @@ use crate::session::Visitor;
 
 const OTHERS_REMAIN: &str = "Any other hold or suspension remains.";
 
-/// The warning for another action at a destination that has an operator hold.
+/// Returns a warning that the destination's operator hold stays in place, for the previews of actions that do not end
+/// such holds. Returns `None` if the destination has no operator hold.
 pub(super) fn remains(state: &DestinationState) -> Option<String> {
     state.operator_hold.as_ref().map(|_| {
         format!(
@@ -27,7 +29,7 @@ pub(super) fn remains(state: &DestinationState) -> Option<String> {
     })
 }
 
-/// When a destination gets a message that is retried.
+/// Returns the phrase by which a preview says when a retried message will be sent to the destination.
 pub(super) const fn when_sent(state: &DestinationState) -> &'static str {
     match state.operator_hold {
         Some(_) => "when the operator hold ends",
@@ -76,7 +78,7 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
     let none = format!("The delivery from {name} to {destination} has no such operator hold.");
     let mut holds = OperatorHold::all(state);
     holds.retain(|hold| !hold.is_of_repair);
-    // An address without a reason also stands for the only hold.
+    // If the URL gives no reason and the destination has just one operator hold, that hold is meant.
     let is_only = target.hold.is_empty() && holds.len() == 1;
     let Some(place) = holds
         .iter()
@@ -125,7 +127,7 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
     }))
 }
 
-/// The warnings about the holds that a destination keeps.
+/// Returns one warning for each of `holds`, saying that the hold stays in place after the action.
 fn others(holds: &[OperatorHold]) -> impl Iterator<Item = String> {
     holds
         .iter()
@@ -137,7 +139,8 @@ fn named<'a>(interface: &'a Interface, target: &Target) -> Result<&'a Destinatio
     state.ok_or_else(|| Failure::invalid("The address names no destination."))
 }
 
-/// Begins the preview of an action on one destination.
+/// Builds the common part of the preview for an action on one destination. `command` and `options` form the equivalent
+/// CLI command.
 fn preview_at(
     interface: &Interface,
     state: &DestinationState,
@@ -216,7 +219,8 @@ pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Fail
     }))
 }
 
-/// The holds of a problem have one destination and one reason.
+/// Builds the preview for ending all operator holds of a problem. Those holds share one destination name and one
+/// reason, so the preview takes both from the first hold.
 fn preview_of(plan: &ControlPlan) -> Preview {
     let title = format!(
         "End the hold on {}",

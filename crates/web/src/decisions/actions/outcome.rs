@@ -1,4 +1,4 @@
-//! What came of an action.
+//! The outcome of a console action, as shown on the result page.
 
 use ordo_client::{CallError, Reason};
 use serde::Serialize;
@@ -10,15 +10,15 @@ const MAY_HAVE_CHANGED: &str = "More may have been changed, for example just bef
 
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Outcome {
-    /// "ok", "warning" or "critical".
+    /// The color tone of the result: "ok", "warning" or "critical".
     tone: &'static str,
     title: &'static str,
     text: String,
-    /// What the node said; empty on success.
+    /// The node's error message; empty on success.
     detail: String,
-    /// The first items that failed, each with its error as the one cell.
+    /// The failed items of a bulk action, up to `ROWS_MAX`. Each row has the error text as its only cell.
     failures: Vec<Row>,
-    /// Number of all that failed.
+    /// Total number of failed items, including those not listed in `failures`.
     failed: usize,
 }
 
@@ -34,7 +34,7 @@ impl Outcome {
         }
     }
 
-    /// The outcome of one call, which is a sentence if it succeeded.
+    /// Builds the outcome of an action that makes a single call. An `Ok` result holds the success message to show.
     pub(super) fn of(result: Result<String, CallError>) -> Self {
         let error = match result {
             Ok(text) => return Self::done(text),
@@ -74,7 +74,7 @@ impl Outcome {
         }
     }
 
-    /// The outcome of a bulk action. `text` says what was done.
+    /// Builds the outcome of a bulk action. `text` describes what was done.
     pub(super) fn of_many(text: String, has_changed: bool, mut failures: Vec<Row>) -> Self {
         let failed = failures.len();
         failures.truncate(ROWS_MAX);
@@ -93,7 +93,8 @@ impl Outcome {
         }
     }
 
-    /// For a bulk action that has left out items without failing on them.
+    /// Downgrades a successful outcome to "Partly done" if the bulk action skipped any items. `count` is the number of
+    /// skipped items.
     pub(super) fn with_left_out(self, count: u64) -> Self {
         if self.tone == "ok" && count > 0 {
             Self {
@@ -106,7 +107,7 @@ impl Outcome {
         }
     }
 
-    /// For a bulk action with failed calls that may have been executed.
+    /// Marks the outcome of a bulk action as partly unknown, because some failed calls may still have been executed.
     pub(super) fn partly_unknown(self) -> Self {
         let text = format!("{} {MAY_HAVE_CHANGED}", self.text);
         Self {
@@ -117,7 +118,7 @@ impl Outcome {
         }
     }
 
-    /// Sets the number of failures, where not all of them are known by name.
+    /// Overrides the number of failed items, for a bulk action that has more failures than it lists individually.
     pub(super) fn with_failed(self, failed: usize) -> Self {
         Self { failed, ..self }
     }

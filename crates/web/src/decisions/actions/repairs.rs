@@ -1,4 +1,5 @@
-//! The actions of the page of repairs. Each is about one interface, or those with a prefix.
+//! The actions on the console's repairs page. Each action applies to one interface, or to all interfaces with a name
+//! prefix.
 
 use axum::http::Uri;
 use ordo_client::proto::{RepairKind, Role};
@@ -20,9 +21,9 @@ use crate::session::Visitor;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Query {
-    /// The reason of the operator's hold.
+    /// The reason of the operator hold that was placed for the repair.
     hold: String,
-    /// The id of a repair.
+    /// The id of the repair to abandon.
     id: String,
     from: String,
 }
@@ -244,7 +245,8 @@ fn abandon(open: OpenRepairs, id: String) -> Action {
     })
 }
 
-/// Other interfaces may have changed although one has failed.
+/// Builds the outcome of accepting or abandoning repairs, from the number of changed interfaces. An error gives a
+/// partly unknown outcome, because other interfaces may have changed although one failed.
 fn outcome(result: Result<u64, ordo_client::CallError>, done: String) -> Outcome {
     match result {
         Ok(interfaces) => Outcome::done(format!("{done} on {}.", counted(interfaces, "interface"))),

@@ -1,4 +1,5 @@
-//! Resending, reprocessing, editing and redriving in order: the preview and the result of a [`RepairPlan`].
+//! The console actions that resend, reprocess, edit or redrive messages while preserving the order within each key.
+//! This module builds the preview and the outcome of a [`RepairPlan`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,12 +18,13 @@ use crate::decisions::{masked, message_link, require};
 use crate::places;
 use crate::session::Visitor;
 
-/// Calls of the search for one preview.
+/// Maximum number of calls to the cluster that one preview makes to find the matching messages.
 const CALLS_MAX: usize = 400;
 
 type Form = [(String, String)];
 
-/// Without a destination in the target, the message is sent to all.
+/// Prepares a resend, reprocessing or edit of one message. If `target` names no destination, the message goes to all
+/// destinations.
 pub(super) async fn one(
     visitor: &Visitor,
     target: &Target,
@@ -53,7 +55,7 @@ pub(super) async fn one(
     Ok(action)
 }
 
-/// The address has the query of the message browser.
+/// Prepares a resend or reprocessing of the messages selected in `form`. The URL carries the message browser's filter.
 pub(super) async fn ticked(
     visitor: &Visitor,
     uri: &Uri,
@@ -87,7 +89,7 @@ fn repeats_later(form: &Form) -> bool {
     form.iter().any(|(field, _)| field == "repeat_later")
 }
 
-/// Takes what the query in the address matches.
+/// Prepares a resend or reprocessing of all messages that match the message browser's filter in the URL.
 pub(super) async fn matching(
     visitor: &Visitor,
     uri: &Uri,
@@ -115,15 +117,16 @@ pub(super) async fn matching(
     action_of_form(visitor, plan, &query, form).await
 }
 
-/// What the start of a time range refers to.
+/// Which timestamp of a message is compared with the start of a filter's time range.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     Acceptance,
-    /// Below feature level 8, it is the acceptance after all.
+    /// The time at which the message was processed. Below feature level 8, the time of acceptance is used instead.
     Processing,
 }
 
-/// A resend goes to the destination of the query, and reprocessing to those that are ticked in the form.
+/// Builds the repair request with its destinations. A resend goes to the destination in the list's filter, and
+/// reprocessing goes to the destinations selected in the form.
 async fn repair_of(
     visitor: &Visitor,
     query: &Query,
@@ -151,8 +154,9 @@ async fn repair_of(
     Ok(repair)
 }
 
-/// Plans a redrive that keeps the later messages of each key behind it. `None` if keys play no part in it, or below
-/// feature level 7.
+/// Plans a redrive as a repair, which keeps the later messages of each key behind the redriven one. Returns `None` if
+/// the caller should use a plain redrive: the messages have no keys and the plan has no risks, or the feature level is
+/// below 7.
 pub(super) async fn redrive_plan(
     visitor: &Visitor,
     dead_letters: Vec<Selected>,
@@ -173,7 +177,8 @@ pub(super) async fn redrive_plan(
     Ok((plan.messages() > 0 && has_keys || !plan.risks().is_empty()).then_some(plan))
 }
 
-/// Executes that plan in place of a plain redrive. The preview keeps what it says about the dead letters themselves.
+/// Builds an action that executes the repair `plan` instead of a plain redrive. The preview is `plain`, the preview of
+/// the plain redrive, with the effects and order warnings of the repair.
 pub(super) fn redrive(plan: RepairPlan, mut plain: Preview) -> Result<Action, Failure> {
     let mut action = action(plan, String::new())?;
     plain.effects = action.preview.effects;
@@ -203,14 +208,15 @@ pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<Action, Failu
             {
                 Outcome::of(Err(error))
             }
-            // The steps have the errors.
+            // Other errors can be ignored here, because each step of the plan records its own error for `outcome` to
+            // report.
             _ => outcome(&plan),
         }
     });
     Ok(Action { progress, ..action })
 }
 
-/// The verb and the effect.
+/// Returns the wording of the preview for a kind of repair, as (verb, description of the effect).
 const fn words(kind: RepairKind) -> (&'static str, &'static str) {
     match kind {
         RepairKind::Reprocess => (

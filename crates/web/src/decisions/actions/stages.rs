@@ -1,4 +1,4 @@
-//! Adding, removing and reordering the stages of an interface.
+//! The console action that adds, removes and reorders the stages of an interface.
 
 use axum::http::Uri;
 use ordo_client::proto::interface_change::Change;

@@ -1,4 +1,4 @@
-//! The message that an action is about, and the state in which it was found.
+//! Finds the message that a console action applies to, and records the message's state at that time.
 
 use ordo_client::proto::{
     DeadLetter, DestinationState, Held, Interface, ListHeldRequest, Message, MessageStatus, Role,
@@ -13,61 +13,64 @@ use crate::console::{Failure, link, number};
 use crate::decisions::{dead_letters_of, masked, message_link, require};
 use crate::session::Visitor;
 
-/// Pages of 1,000 holds that are searched for a message whose address names no generation.
+/// Maximum number of pages, of 1,000 holds each, that are searched for a message's key hold when the URL gives no
+/// generation.
 const HOLD_PAGES_MAX: usize = 10;
 
-/// What an address names.
+/// The query parameters of an action's URL, which identify the interface, message or destination to act on.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Target {
     pub(super) interface: String,
-    /// The instance that the linking page has shown; empty for any.
+    /// The instance of the interface that the linking page showed; empty to accept any instance.
     pub(super) instance: String,
-    /// Absent for the head of the interface or of the destination.
+    /// The message's sequence; `None` for the head of the interface or of the destination.
     pub(super) sequence: Option<u64>,
     pub(super) destination: String,
-    /// That of the message's key hold, if it is known.
+    /// The generation (identifying number) of the message's key hold, if known.
     pub(super) generation: Option<u64>,
-    /// For the end of an operator hold: the destination's turn that the linking page has shown.
+    /// When ending an operator hold: the destination's turn as the linking page showed it.
     pub(super) turn: Option<u32>,
-    /// For the end of an operator hold: its reason.
+    /// When ending an operator hold: the reason text that identifies the hold.
     pub(super) hold: String,
-    /// An edit is of a message that its destination has received.
+    /// True if the action edits a message that the destination has already received.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) delivered: bool,
-    /// For a dismissal: it is about the rejections that match no message.
+    /// True if a dismissal applies to the late rejections that match no message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) unmatched: bool,
 }
 
-/// A message as it was when an action was prepared.
+/// The message that an action applies to, in the state that it had when the action was prepared.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
     pub(super) interface: String,
     pub(super) instance: String,
     pub(super) sequence: u64,
-    /// Empty for a failure in a stage.
+    /// The destination that the action concerns; empty if the message failed in a stage.
     pub(super) destination: String,
     pub(super) state: State,
 }
 
-/// What a message waits for, which determines the call that decides about it.
+/// The state of the message that an action applies to. The state determines which call executes the operator's
+/// decision.
 #[derive(Clone, Debug)]
 pub(super) enum State {
-    /// It failed and holds its key.
+    /// The message failed and caused a key hold.
     Key(Held),
-    /// Any other dead letter.
+    /// The message has a dead letter, and is not the cause of a key hold.
     DeadLetter(DeadLetter),
-    /// The next message of a destination. The number is that of the released messages behind it.
+    /// The message is the next one for a destination. The number counts the released messages that wait behind it.
     Head(DestinationState, u64),
-    /// Not released, and without a dead letter.
+    /// The message is not released yet, and has no dead letter.
     Unreleased(Message),
-    /// Its destination has received it.
+    /// The destination has already received the message.
     Delivered,
 }
 
 impl Target {
-    /// Reads the interface, for a visitor who may change it.
+    /// Reads the target's interface. Fails if the user is not an operator of the interface, or if the instance has
+    /// changed since the linking page was shown.
     pub(super) async fn read_interface(&self, visitor: &Visitor) -> Result<Interface, Failure> {
         if self.interface.is_empty() {
             return Err(Failure::invalid("The address names no interface."));
@@ -78,7 +81,8 @@ impl Target {
         Ok(interface)
     }
 
-    /// The destination that it names; `None` if it names none.
+    /// Returns the state of the destination that the target names, or `None` if the target names no destination. Fails
+    /// if `interface` has no such destination.
     pub(super) fn destination_in<'a>(
         &self,
         interface: &'a Interface,
@@ -145,7 +149,7 @@ impl Subject {
         }))
     }
 
-    /// The message, as in "rad #17 for lab".
+    /// Returns a human-readable name for the message, such as "rad #17 for lab" (interface, sequence, destination).
     pub(super) fn name(&self) -> String {
         match self.destination.as_str() {
             "" => format!("{} #{}", self.interface, self.sequence),
@@ -153,19 +157,20 @@ impl Subject {
         }
     }
 
-    /// The turn that a decision names; 0 if it names none.
+    /// Returns the turn that a decision about the message is conditional on, or 0 for no condition.
     pub(super) fn turn(&self) -> u32 {
         match &self.state {
             State::Key(_) | State::Delivered => 0,
             State::DeadLetter(dead_letter) => dead_letter.turn,
-            // Each automatic retry raises the turn, which would make the preview stale within seconds.
+            // Do not check the turn while the delivery is being retried. Each automatic retry raises the turn, which
+            // would make the preview stale within seconds.
             State::Head(destination, _) if !destination.held && !destination.tries.is_empty() => 0,
             State::Head(destination, _) => destination.turn,
             State::Unreleased(message) => message.turn,
         }
     }
 
-    /// Returns true if it failed in a stage and is not released yet.
+    /// Returns true if the message failed in a stage and is not released yet, so that a retry keeps its sequence.
     pub(super) fn has_failed_in_place(&self) -> bool {
         match &self.state {
             State::DeadLetter(dead_letter) => dead_letter.turn != 0,
@@ -174,7 +179,7 @@ impl Subject {
         }
     }
 
-    /// The address of an action on it.
+    /// Returns the URL that prepares `action` for this message.
     pub(super) fn link(&self, action: &str) -> String {
         let generation = match &self.state {
             State::Key(hold) => hold.generation.to_string(),
@@ -199,8 +204,11 @@ impl Subject {
         link(&format!("/actions/{action}"), &parameters)
     }
 
-    /// The command for a decision: `resolve` is that of `ordo resolve`, and `dlq` that of `ordo dlq`, if it has one.
-    /// Empty if there is none: `ordo resolve` cannot take a name that looks like an option.
+    /// Returns the CLI command for a decision about this message. `resolve` is the subcommand to use with
+    /// `ordo resolve`, and `dlq` is the subcommand to use with `ordo dlq`, if there is one.
+    ///
+    /// Returns an empty string if the command would be `ordo resolve` and the interface name begins with `-`, because
+    /// that name would be parsed as an option.
     pub(super) fn command(&self, resolve: &str, dlq: Option<&str>) -> String {
         let interface = &self.interface;
         let sequence = self.sequence;
@@ -232,7 +240,7 @@ impl Subject {
         }
     }
 
-    /// Begins the preview of an action on it.
+    /// Builds the common part of the preview for an action on this message: the title and the message's current state.
     pub(super) fn preview(&self, verb: &str) -> Preview {
         let mut facts = vec![("Destination", self.destination.clone())];
         match &self.state {
@@ -283,7 +291,7 @@ impl Subject {
     }
 }
 
-/// Finds the hold of a key whose failed message this dead letter is.
+/// Finds the key hold that this dead letter's failure caused, if there is one.
 async fn key_hold(
     admin: &Admin,
     interface: &Interface,
@@ -296,7 +304,8 @@ async fn key_hold(
     if held_keys == 0 || dead_letter.parked || dead_letter.turn != 0 {
         return Ok(None);
     }
-    // Without contents, an interface's keys are listed in order of their generations.
+    // When contents are withheld, the nodes list an interface's key holds in order of generation, so the generation
+    // serves as the cursor.
     let mut request = ListHeldRequest {
         prefix: interface.name.clone(),
         after: interface.name.clone(),

@@ -1,4 +1,4 @@
-//! The payloads of selected messages, byte for byte, in one archive. The nodes audit the read of each.
+//! Downloads the exact payloads of the selected messages as one ZIP archive. The nodes audit each read.
 
 use std::io::{Cursor, Write};
 
@@ -19,7 +19,7 @@ use crate::decisions::selection::Selection;
 use crate::places;
 use crate::session::{Posted, Visitor};
 
-/// Of all payloads together.
+/// Maximum total size of the payloads in one archive.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 const IN_MEMORY: &str = "the archive is small and in memory, and its names differ";
 
@@ -56,7 +56,8 @@ async fn archive(
     let mut bytes = 0;
     let mut missing = String::new();
     for (interface, sequences) in selection.read(visitor, Role::Reader).await? {
-        // A message may have been edited for the destination that the list is filtered by.
+        // Read the version for the destination that the list is filtered by, because a message may have been edited for
+        // that destination alone.
         let mut destinations = interface.destinations.iter();
         let destination =
             destinations.find(|destination| destination.name == query.destination && !is_original);
@@ -88,7 +89,8 @@ async fn archive(
                      download. Go back and select fewer."
                 )));
             }
-            // The number keeps apart interfaces whose names differ only in punctuation.
+            // `file_name` replaces punctuation, so the names for different interfaces can collide. A running number
+            // makes them unique.
             let name = file_name(&interface.name, sequence, &payload);
             let name = format!("{files:03}-{name}");
             add(&mut zip, &name, &payload).expect(IN_MEMORY);

@@ -1,4 +1,5 @@
-//! What the message browser is asked for: the filters in its address, and those that only the session may have.
+//! The message browser's filters. Most are in the URL, but filters that may identify a patient are stored only in the
+//! session.
 
 use ordo_client::proto::Header;
 use ordo_format::values;
@@ -7,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::console::{Failure, link, typed_time};
 
-/// Of any field of the form. The model and the nodes have the exact limits.
+/// Maximum size of any form field. This is a coarse bound; `ordo_model` and the nodes enforce the exact limits.
 const FIELD_BYTES_MAX: usize = 2_048;
 const MINUTE_MS: u64 = 60_000;
 
-/// The address of a page.
+/// The query parameters of the message browser's URL.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub(in crate::decisions) struct Query {
@@ -21,14 +22,15 @@ pub(in crate::decisions) struct Query {
     pub(super) before: String,
     pub(super) outcome: String,
     pub(in crate::decisions) destination: String,
-    /// The [`Contents`] in the session.
+    /// The id under which the session stores the [`Contents`] filters; empty if there are none.
     pub(super) id: String,
     pub(super) cursor: String,
-    /// What the session has found for this page so far.
+    /// The id under which the session stores the search in progress for this page; empty if there is none.
     pub(super) scan: String,
 }
 
-/// The filters that may identify a patient.
+/// The filters on message contents. They may identify a patient, so they are stored in the session and never appear in
+/// a URL.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Contents {
@@ -36,7 +38,7 @@ pub(super) struct Contents {
     pub(super) header: String,
     pub(super) value: String,
     pub(super) payload: String,
-    /// Which payloads are searched: `original`, or empty for the final ones.
+    /// Which payloads are searched: `original` for the payloads as ingested, or empty for the final ones.
     pub(super) part: String,
 }
 
@@ -47,7 +49,8 @@ pub(super) struct Form {
     query: Query,
     #[serde(flatten)]
     contents: Contents,
-    /// Hours up to now that replace the time range; 0 for any time.
+    /// A shortcut that replaces the time range with the last N hours. "0" means any time, and an empty value keeps the
+    /// range.
     last: String,
 }
 
@@ -90,7 +93,8 @@ impl Form {
 }
 
 impl Contents {
-    /// The form always names a header, which counts only with a value.
+    /// Returns true if no content filter is set. `header` is ignored, because the form always submits a header name,
+    /// which only matters together with `value`.
     pub(super) fn is_empty(&self) -> bool {
         self.key.is_empty() && self.value.is_empty() && self.payload.is_empty()
     }
@@ -115,7 +119,7 @@ impl Query {
         )
     }
 
-    /// The same filters at another place of the list.
+    /// Returns a query with the same filters, positioned at `cursor`, and without a stored scan.
     pub(super) fn at(&self, cursor: &str) -> Self {
         Self {
             cursor: cursor.to_owned(),
@@ -124,7 +128,7 @@ impl Query {
         }
     }
 
-    /// Returns true if it leaves out messages of its interfaces.
+    /// Returns true if the query has any filter besides the interface or prefix.
     pub(super) fn is_filtered(&self) -> bool {
         let filters = [
             &self.from,

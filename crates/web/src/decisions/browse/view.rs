@@ -1,4 +1,4 @@
-//! The values of the message browser's template.
+//! Builds the values for the message browser's template.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,14 @@ use super::query::{Contents, Query};
 use super::{PATH, is_finished};
 use crate::console::{Failure, Page};
 
-/// The header that the form offers first.
+/// The default header of the filter form: the HL7 message control id.
 const CONTROL_ID: &str = "MSH-10";
 
-/// The page without its list.
+/// Everything that the message browser's page needs apart from the list of messages.
 pub(super) struct View {
     pub(super) query: Query,
     pub(super) contents: Contents,
-    /// `None` for a prefix.
+    /// The interface being browsed; `None` when browsing by prefix.
     pub(super) interface: Option<Interface>,
     pub(super) may_read: bool,
     pub(super) may_operate: bool,
@@ -29,13 +29,15 @@ impl View {
         page.status(failure.status())
     }
 
-    /// `scanned_ms` is when the search began, or 0 if the list was read for this request.
+    /// Builds the page with the messages in `listing`. `scanned_ms` is the Unix time at which a stored search began, or
+    /// 0 if the list was read for this request.
     pub(super) fn page(&self, listing: &Listing, scanned_ms: u64) -> Page {
         let query = &self.query;
         let empty = browse::Page::default();
         let list = listing.page().unwrap_or(&empty);
         let at = |cursor: &str| (!cursor.is_empty()).then(|| query.at(cursor).link(PATH));
-        // Often the key is the patient, who has a column already.
+        // Show a key column only if some key differs from all of that message's header values. The key is often the
+        // patient id, which already has a header column.
         let mut keyed = list
             .messages
             .iter()
@@ -119,7 +121,8 @@ impl View {
     }
 }
 
-/// The values of a select element, each once. It has the chosen one even if the interface does not.
+/// Returns the options of a `<select>` element without duplicates. `chosen` is always included, even if it is not among
+/// `others`.
 fn options<'a>(
     first: &'a str,
     others: impl Iterator<Item = &'a str>,

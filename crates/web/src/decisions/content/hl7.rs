@@ -1,4 +1,4 @@
-//! An HL7 v2 message by segment, field, repetition and component.
+//! Splits an HL7 v2 message into segments, fields, repetitions and components for display.
 
 use ordo_format::escape;
 use ordo_hl7::charset::Charset;
@@ -7,22 +7,25 @@ use serde::Serialize;
 
 use super::hl7_names;
 
-/// Segments, fields and components that a page shows in all.
+/// Maximum total number of segments, fields and components that a page shows of one message.
 const PARTS_MAX: usize = 5_000;
-/// Components that it lists of one field. Only a folded field can have more.
+/// Maximum number of components that are listed for one field. Only a field longer than `VALUE_BYTES_MAX` can have
+/// more.
 const COMPONENTS_MAX: usize = VALUE_BYTES_MAX / 2;
-/// A longer repetition of a field, which may hold a whole document, is folded.
+/// A field repetition longer than this, which may hold a whole document, is folded: the page shows only the start until
+/// the user expands the field.
 const VALUE_BYTES_MAX: usize = 1_024;
-/// Bytes that it shows of a folded field, and of each of its components.
+/// Number of bytes shown of a folded (collapsed) field, and of each of the field's components.
 const FOLDED_BYTES_MAX: usize = 64;
-/// Bytes that it shows of one such field when it is unfolded, and of all of them.
+/// Maximum number of bytes shown of one folded field when the user expands it.
 const UNFOLDED_BYTES_MAX: usize = 16 * 1024;
+/// Maximum total size of the expanded texts of all folded fields in a message.
 const ALL_UNFOLDED_BYTES_MAX: usize = 256 * 1024;
 
-/// What is shown of a message.
+/// An HL7 message split up for display, within the limits on the size of a page.
 pub(super) struct Message {
     pub(super) segments: Vec<Segment>,
-    /// True if something is left out.
+    /// True if part of the message is omitted because of a size limit.
     pub(super) cut: bool,
     charset: Charset,
     component_separator: char,
@@ -32,23 +35,23 @@ pub(super) struct Message {
 
 #[derive(Debug, Serialize)]
 pub(super) struct Segment {
-    /// Such as "PID". For a line that is no segment, its beginning.
+    /// The segment id, such as "PID". For a line that is not a valid segment, the start of the line.
     id: String,
     name: &'static str,
-    /// Those that are not empty.
+    /// The segment's non-empty fields.
     fields: Vec<Field>,
 }
 
-/// One repetition of a field.
+/// One repetition of an HL7 field, formatted for display.
 #[derive(Debug, Serialize)]
 struct Field {
-    /// Such as "PID-3", or `PID-3[2]` for its second repetition.
+    /// The field's position, such as `PID-3`, or `PID-3[2]` for the second repetition.
     id: String,
     name: &'static str,
     value: String,
-    /// Those that are not empty, with their numbers; none if the value has only one.
+    /// The non-empty components, as (component number, text). Empty if the value has only one component.
     components: Vec<(usize, String)>,
-    /// Present if `value` is only the beginning.
+    /// For a long field, of which `value` has only the start: the text to show when the user expands the field.
     folded: Option<Folded>,
 }
 
@@ -56,11 +59,11 @@ struct Field {
 struct Folded {
     bytes: usize,
     text: String,
-    /// True if `text` is only the beginning, too.
+    /// True if even the expanded `text` is truncated.
     cut: bool,
 }
 
-/// At most `bytes_max` bytes of a text, escaped, with a mark if there is more.
+/// Truncates `text` to at most `bytes_max` bytes and escapes it. Appends an ellipsis if anything was cut off.
 fn beginning(text: &str, bytes_max: usize) -> String {
     let head = &text[..text.floor_char_boundary(bytes_max)];
     let mark = if head.len() < text.len() { "…" } else { "" };
@@ -68,7 +71,7 @@ fn beginning(text: &str, bytes_max: usize) -> String {
 }
 
 impl Message {
-    /// `None` if the payload does not begin with an MSH segment.
+    /// Splits up an HL7 message. Returns `None` if the payload does not begin with an MSH segment.
     pub(super) fn of(payload: &[u8]) -> Option<Self> {
         let read = hl7::Message::read(payload).ok()?;
         let header = read.msh();
@@ -90,7 +93,8 @@ impl Message {
         Some(message)
     }
 
-    /// Decodes text in the set that MSH-18 names. Otherwise it is read as UTF-8, or failing that as ISO 8859-1.
+    /// Decodes `text` in the character set that MSH-18 declares. If that is not possible, falls back to UTF-8 and then
+    /// to ISO 8859-1.
     pub(super) fn decode(&self, text: &[u8]) -> String {
         let undeclared = || match std::str::from_utf8(text) {
             Err(error) if error.error_len().is_some() => {
@@ -101,7 +105,7 @@ impl Message {
         self.charset.decode(text).unwrap_or_else(undeclared)
     }
 
-    /// Counts one more part, and returns false if it does not fit.
+    /// Counts one more segment or field against `PARTS_MAX`, and returns false if the limit is exceeded.
     fn take_part(&mut self) -> bool {
         self.parts += 1;
         self.cut |= self.parts > PARTS_MAX;
@@ -122,7 +126,7 @@ impl Message {
         self.cut |= segment.name().len() > VALUE_BYTES_MAX;
         let id = beginning(&self.decode(segment.name()), VALUE_BYTES_MAX);
         let (name, field_names) = hl7_names::of(&id);
-        // MSH-1 is the field separator itself.
+        // In the MSH segment, field 1 is the field separator itself, so numbering starts at 2.
         let first = if id == "MSH" { 2 } else { 1 };
         let prefix = if id.len() == 3 { id.as_str() } else { "" };
         let mut fields = Vec::new();
@@ -131,7 +135,7 @@ impl Message {
                 continue;
             }
             let name = field_names.split('|').nth(number - 1).unwrap_or_default();
-            // MSH-2 consists of the separators.
+            // MSH-2 consists of the separator characters, so it must not be split into repetitions and components.
             let is_plain = id == "MSH" && number == 2;
             let repetitions: Vec<_> = if is_plain {
                 vec![field]

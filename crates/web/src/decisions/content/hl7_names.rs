@@ -1,6 +1,7 @@
 //! Names of common HL7 v2 segments and their fields.
 
-/// Returns the name of a segment, and those of its first fields separated by `|`. Both are empty for an unknown segment.
+/// Returns the name of a segment, and the names of its first fields joined by `|`. Both strings are empty for an
+/// unknown segment.
 pub(super) fn of(segment: &str) -> (&'static str, &'static str) {
     match segment {
         "MSH" => (

@@ -1,13 +1,15 @@
-//! The form that the list of dead letters posts: an `action`, and a field `letter` for each ticked dead letter.
+//! Parses the form that the list of dead letters posts: one field `action`, and one field `letter` for each selected
+//! dead letter.
 
 use std::collections::BTreeSet;
 
 use super::{DeadLetterAction, ROWS_MAX};
 
-/// The action that redrives from the originals.
+/// The value of the form field `action` that redrives the messages with their original contents.
 pub(super) const FROM_ORIGINAL: &str = "redrive-original";
 
-/// Interface, sequence, destination, and the instance that the list has shown, which may be empty.
+/// Identifies a selected dead letter as (interface, sequence, destination, instance). The instance is the one that the
+/// list showed, and may be empty.
 pub(super) type Name = (String, u64, String, String);
 
 pub(super) fn parse(
