@@ -1,4 +1,4 @@
-//! The runs in which the nodes require roles. They use tokens, and no TLS.
+//! Access control in simulation runs whose nodes require roles. These runs use tokens, without TLS.
 
 use crate::faults::LATENCY_MS_MAX;
 use crate::run::Notes;
@@ -13,28 +13,29 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The count that shows that a sweep has tested revocations where they are hardest.
+/// The name of the counter for revocations that overlap a leader change, the hardest case, which every full sweep must
+/// cover.
 pub const ACROSS_LEADER_CHANGES: &str = "revocations across leader changes";
-/// The longest time that a frame takes: the slowest link, and some ticks. A lost one never arrives.
+/// The maximum delay of a frame that is not lost: the slowest link's latency plus a few ticks.
 const DELAY_MAX: Duration = Duration::from_millis(LATENCY_MS_MAX + 100);
-/// Pause before an interface is created again.
+/// The pause before retrying the creation of an interface.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// Access control in a run that requires roles. Clones share their records.
+/// The admin token and access history of a run that requires roles. Clones share the history.
 #[derive(Clone)]
 pub struct Secure {
     /// The first admin's token, which the operator and all ordinary clients use.
     pub token: Secret,
     token_file: PathBuf,
     history: Arc<Mutex<AccessHistory>>,
-    /// Each leader in turn, with the time at which it was first seen.
+    /// The successive leaders, as (host index, time at which the leader was first seen).
     leaders: Arc<Mutex<Vec<(usize, Duration)>>>,
     notes: Notes,
 }
 
 impl Secure {
-    /// Writes the admin's token below `root`, if this seed requires roles. One in eight does; that is not drawn, so that
-    /// it changes no other run.
+    /// Returns `None` unless this seed requires roles, and otherwise writes the admin's token file under `root`. One
+    /// seed in eight requires roles. The choice uses no random number, so it does not affect other runs.
     pub fn of(seed: u64, root: &Path, notes: &Notes) -> Option<Self> {
         if seed % 8 != 4 {
             return None;
@@ -57,7 +58,7 @@ impl Secure {
         })
     }
 
-    /// The nodes' configuration.
+    /// Returns the nodes' `[access]` configuration.
     pub fn config(&self) -> AccessConfig {
         AccessConfig {
             mode: AccessMode::Required,
@@ -66,7 +67,8 @@ impl Secure {
         }
     }
 
-    /// Creates the interfaces that the actor needs, and returns it. Nobody works on their stage, so no watch tells of them.
+    /// Creates the interfaces that the access actor probes, and returns the actor. No worker serves their stage, so
+    /// they produce no watch events.
     pub async fn actor(&self, cluster: &Cluster, raw: Raw) -> AccessActor {
         let config = InterfaceConfig {
             stages: vec![StageConfig {
@@ -97,7 +99,7 @@ impl Secure {
         lock(&self.history).skewed.get_or_insert(self.now()..=until);
     }
 
-    /// Records the node that leads now.
+    /// Records the host index of the current leader, if the leader has changed.
     pub fn saw_leader(&self, leader: usize) {
         let mut leaders = lock(&self.leaders);
         if leaders.last().is_none_or(|(last, _)| *last != leader) {
@@ -105,7 +107,7 @@ impl Secure {
         }
     }
 
-    /// Checks what the actor has recorded, with the audit trail in `history`.
+    /// Checks the access actor's history against the audit trail in `history`, and records any violations.
     pub fn judge(&self, history: &History) {
         let audit = history.events.iter().find_map(|event| match &event.body {
             EventBody::FinalAudit(trail) => Some(&trail.rows[..]),
@@ -135,6 +137,6 @@ impl Secure {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic is reported elsewhere, and ends the run.
+    // Ignore poisoning: the panic hook reports the panic and ends the run.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,5 @@
-//! A cluster's archive as it is in the bucket: compared with the committed log, and searched for points to restore.
+//! Reads a cluster's log archive from the simulated bucket, to compare it with the committed log and to find restore
+//! points.
 
 use crate::checker::Watch;
 use crate::run::Notes;
@@ -9,30 +10,31 @@ use ordo_backup::{
 use ordo_storage::{Entry, EntryPayload, decode_record};
 use std::collections::BTreeMap;
 
-/// Everything in a cluster's directory at one moment.
+/// A snapshot of one cluster's directory in the bucket.
 pub struct Archive {
     /// The backups, segments and recorded gaps.
     pub inventory: Inventory,
-    /// The entries of all segments, so some of them twice.
+    /// The entries of all segments. Segments may overlap, so an entry can appear twice.
     entries: Vec<Entry>,
 }
 
-/// Where a restore is asked to stop, and the last index that it must then apply.
+/// A restore target, and the last log index that a restore to this target must apply.
 pub type Target = (Until, u64);
 
-/// Lists a directory of [`Bucket::contents`](crate::bucket::Bucket::contents).
+/// Lists the backups, segments and gaps in a cluster's directory from
+/// [`Bucket::contents`](crate::bucket::Bucket::contents).
 ///
 /// # Panics
-/// Never: those requests neither wait nor fail.
+/// Never, because requests to the bucket's contents neither wait nor fail.
 pub fn inventory(directory: &ClusterDirectory) -> Inventory {
     block_on(directory.inventory()).expect("a bucket in memory can be listed")
 }
 
 impl Archive {
-    /// Reads all segments of such a directory.
+    /// Reads all log segments in a directory from `Bucket::contents`.
     ///
     /// # Errors
-    /// A segment or an entry that cannot be decoded.
+    /// If a segment or an entry cannot be decoded.
     pub fn read(directory: &ClusterDirectory) -> anyhow::Result<Self> {
         let inventory = inventory(directory);
         let mut entries = Vec::new();
@@ -42,13 +44,13 @@ impl Archive {
         Ok(Self { inventory, entries })
     }
 
-    /// The last index in a segment.
+    /// Returns the last archived log index, or 0 if there are no segments.
     fn end(&self) -> u64 {
         self.inventory.segments.last().map_or(0, |it| it.last)
     }
 
-    /// Checks that every archived entry is the committed one, and that none is missing outside a recorded gap. A prune
-    /// may remove any entries before the newest backup.
+    /// Checks that every archived entry was committed, and that no entry is missing outside a recorded gap. If
+    /// `is_pruned`, entries up to the newest backup may be missing too.
     pub fn check(&self, watch: &Watch, is_pruned: bool, notes: &Notes) {
         if let Some(entry) = self.entries.iter().find(|it| !watch.is_committed(it)) {
             notes.violation(
@@ -79,7 +81,8 @@ impl Archive {
         }
     }
 
-    /// The latest point that can be restored. It is before the archive's end if no backup has followed a gap yet.
+    /// Returns the latest restorable point. That point is before the archive's end if the archive has a gap with no
+    /// later backup.
     pub fn latest(&self) -> Option<Target> {
         let last = self.inventory.restorable().last()?.last;
         Some(if last >= self.end() {
@@ -89,14 +92,15 @@ impl Archive {
         })
     }
 
-    /// All indexes that can be restored.
+    /// Returns a restore target for every restorable log index.
     pub fn indexes(&self) -> Vec<Target> {
         let spans = self.inventory.restorable().into_iter();
         let indexes = spans.flat_map(|span| span.first..=span.last);
         indexes.map(|index| (Until::Index(index), index)).collect()
     }
 
-    /// The first and the last millisecond between any two entries, where a backup reaches.
+    /// Returns restore targets by wall time: the first and the last millisecond between each two consecutive entries,
+    /// if a backup covers them.
     pub fn times(&self) -> Vec<Target> {
         let entries = self.entries.iter();
         let times: BTreeMap<u64, u64> = entries.map(|it| (it.log_id.index, wall_ms(it))).collect();
@@ -108,7 +112,8 @@ impl Archive {
                 targets.extend([latest_ms, next_ms - 1].map(|ms| (Until::Time(ms), *index)));
             }
         }
-        // A restore passes the entries of a clock that was far ahead.
+        // Drop a target if the next entry's clock was far ahead and later entries go back, because a restore does not
+        // stop at such an entry.
         targets.retain(|(until, index)| {
             let mut later = times.range(index + 1..).map(|(_, ms)| *ms);
             let next_ms = later.next().unwrap_or(0);
@@ -127,7 +132,8 @@ fn wall_ms(entry: &Entry) -> u64 {
     decoded.expect("it equals a committed entry").wall_time.0
 }
 
-/// Reads a segment as if it followed a backup. That leaves out index 0, which no restore reads.
+/// Reads a segment's entries through a made-up restore plan whose backup ends just before the segment. This omits index
+/// 0, which no restore reads.
 async fn read_segment(
     directory: &ClusterDirectory,
     segment: Segment,
@@ -160,7 +166,7 @@ async fn read_segment(
     Ok(entries)
 }
 
-/// Runs a future between two steps of the simulation.
+/// Runs a future to completion on a temporary runtime, between two steps of the simulation.
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.expect("a runtime without drivers needs no resources");

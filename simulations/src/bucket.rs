@@ -1,4 +1,4 @@
-//! The bucket of a run's backups: in memory, with delays, errors, lost responses and outages.
+//! A simulated object store for backups: in memory, with delays, errors, lost responses and outages.
 
 use crate::run::Notes;
 use futures_util::stream::{self, BoxStream};
@@ -17,12 +17,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Count of the writes that succeeded although their callers got an error.
+/// The name of the counter for writes that took effect although the caller got an error.
 pub const LOST_RESPONSES: &str = "lost responses of the bucket";
 /// Longest delay in each direction while the bucket is healthy, in milliseconds.
 const HEALTHY_DELAY_MS_MAX: u64 = 20;
 
-/// A bucket that all hosts reach without the simulated network. Cheap to clone.
+/// A simulated bucket, which all hosts reach directly rather than over the simulated network. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     objects: Arc<InMemory>,
@@ -34,7 +34,7 @@ pub struct Bucket {
 struct State {
     rng: StdRng,
     delay_ms_max: u64,
-    /// Requests in a hundred that fail. As many lose their responses.
+    /// The percentage of requests that fail. The same percentage of responses is lost.
     failure_percent: u32,
     down_until_us: u64,
     failures: u64,
@@ -61,24 +61,24 @@ impl Bucket {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The repository as hosts see it.
+    /// Returns a backup repository on this bucket, with delays and faults, for the simulated hosts.
     pub fn repository(&self) -> Repository {
         Repository::on_store(Arc::new(self.clone()))
     }
 
-    /// The repository without delays and faults, for checks.
+    /// Returns a backup repository on this bucket that bypasses delays and faults, for checks.
     pub fn contents(&self) -> Repository {
         Repository::on_store(self.objects.clone())
     }
 
-    /// Draws longer delays and a rate of failures.
+    /// Degrades the bucket with a random maximum delay and failure rate.
     pub fn degrade(&self) {
         let state = &mut *self.lock();
         state.delay_ms_max = state.rng.random_range(HEALTHY_DELAY_MS_MAX..300);
         state.failure_percent = state.rng.random_range(0..8);
     }
 
-    /// Fails all requests for this long.
+    /// Makes all requests fail for the next `ms` milliseconds.
     pub fn go_down(&self, ms: u64) {
         self.notes
             .line(format_args!("FAULT the bucket is down for {ms} ms"));
@@ -93,12 +93,12 @@ impl Bucket {
         (state.failure_percent, state.down_until_us) = (0, 0);
     }
 
-    /// Number of requests that have failed.
+    /// Returns the number of requests and responses that were lost so far.
     pub fn failures(&self) -> u64 {
         self.lock().failures
     }
 
-    /// Carries a request or a response.
+    /// Simulates the transit of one request or response: waits for a random delay, and may then fail.
     async fn travel(&self) -> Result<()> {
         let delay_ms = {
             let state = &mut *self.lock();
@@ -157,7 +157,8 @@ impl ObjectStore for Bucket {
         self.write("puts", path, put).await
     }
 
-    /// Only the first request of an upload in parts has faults. Few objects of a run are that large.
+    /// Injects faults only into the request that starts a multipart upload. Few objects in a run are large enough for
+    /// one.
     async fn put_multipart_opts(
         &self,
         path: &Path,

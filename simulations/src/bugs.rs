@@ -1,23 +1,23 @@
-//! Bugs that are planted to test whether the checks find them.
+//! Bugs that are planted to test whether the checks detect them.
 //!
-//! None of them is in `ordo`: they live in components that only this package inserts between the product's own (see
-//! [`ordo_node::Components`]) and in rules that only this package has (see [`ordo_core::Rules`]). A gateway's are in
-//! its sockets and in the limits that it goes by. A process has at most one bug.
+//! None of these bugs is in `ordo`. They live in components that only this package inserts between the product's own
+//! (see [`ordo_node::Components`]), and in rules that only this package has (see [`ordo_core::Rules`]). Gateway bugs
+//! are planted in the gateway's sockets and configuration. A process has at most one bug.
 
 use crate::world::Scenario;
 use std::sync::OnceLock;
 
 static CHOSEN: OnceLock<Option<Bug>> = OnceLock::new();
 
-/// Chooses this process's bug, once.
+/// Selects the bug for this process, or none.
 ///
 /// # Panics
-/// If one was chosen before.
+/// If called more than once.
 pub fn choose(bug: Option<Bug>) {
     assert!(CHOSEN.set(bug).is_ok(), "a process has one bug or none");
 }
 
-/// Returns true if this process has `bug`.
+/// Returns true if `bug` is planted in this process.
 #[must_use]
 pub fn has(bug: Bug) -> bool {
     CHOSEN.get().copied().flatten() == Some(bug)
@@ -32,16 +32,16 @@ macro_rules! bugs {
         }
 
         impl Bug {
-            /// All of them.
+            /// All bugs that can be planted.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// Its name, as `--bug` takes it.
+            /// Returns the bug's name, as accepted by `--bug`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
             }
 
-            /// Description of the fault, in a sentence.
+            /// Returns a one-sentence description of the bug, taken from the variant's doc comment.
             #[must_use]
             pub const fn sentence(self) -> &'static str {
                 match self { $(Self::$name => concat!($($doc),+),)* }
@@ -61,182 +61,182 @@ bugs! {
     LogNeverSynced,
     /// Votes and purge points are never synced.
     VoteNeverSynced,
-    /// New and renamed files are never synced into their directory.
+    /// A directory is never synced after files are created or renamed.
     DirectoryNeverSynced,
     /// Entries are acknowledged before they are synced.
     AckBeforeSync,
-    /// A vote is answered before it is synced.
+    /// A vote request is answered before the vote is synced.
     VoteBeforeSync,
     /// Votes are kept in memory only.
     VoteForgotten,
-    /// A node that restarts takes everything in its log for committed.
+    /// A restarting node treats its whole log as committed.
     CommittedOverstated,
-    /// One node writes other bytes into its log than it was sent.
+    /// One node writes different bytes to its log than it received.
     EntryChanged,
-    /// The flushed state lacks what is known of finished messages.
+    /// The flushed state lacks the records of finished messages.
     RecordsNotFlushed,
-    /// The flushed state lacks the position of the last run.
+    /// The flushed state lacks the position of the last applied proposal.
     PositionNotFlushed,
     /// The flushed state lacks the destinations: checkpoints and epochs.
     DestinationsNotFlushed,
-    /// The flushed state lacks the producers' own numbers.
+    /// The flushed state lacks the message numbers that producers have used.
     ProducersNotFlushed,
     /// The flushed state lacks the dead letters.
     DeadLettersNotFlushed,
     /// The flushed state lacks some unfinished messages.
     SlotsNotFlushed,
-    /// The flushed state is older than the entry that it names.
+    /// Flushes do not update existing rows, so the flushed state is stale.
     OlderStateFlushed,
-    /// The flushed state still has messages that were finished, and lacks new ones.
+    /// Flushes do not update or delete the rows of unfinished messages, so those rows are stale.
     OlderSlotsFlushed,
     /// The flushed state still has dead letters that were deleted.
     DeletionsNotFlushed,
-    /// Readers miss the changes of the table that was flushed last.
+    /// Reads from the store miss the changes of the most recent flush.
     FlushedTableNotRead,
-    /// The log is purged for a snapshot that is not on the disk yet.
+    /// The log is purged before the snapshot that covers it is durable.
     SnapshotAfterPurge,
-    /// A snapshot lacks what is known of finished messages.
+    /// A snapshot lacks the records of finished messages.
     RecordsNotInSnapshot,
     /// A snapshot lacks the destinations: checkpoints and epochs.
     DestinationsNotInSnapshot,
-    /// Apply reads the clock of its machine.
+    /// Apply reads the local clock instead of the entry's time.
     ApplyReadsTheClock,
-    /// Apply executes ingests over a gap in their run.
+    /// Apply accepts ingests that follow a lost proposal of the same run.
     GapSteppedOver,
-    /// Apply executes ingests of a run that is void.
+    /// Apply accepts ingests from a superseded proposal run.
     VoidRunAccepted,
-    /// A known message gets a new sequence.
+    /// A duplicate message gets a new sequence.
     DuplicateTakenAsNew,
-    /// A known message's id with another payload gets the known one's sequence.
+    /// A known message id with a different payload is accepted as a duplicate.
     ConflictTakenAsDuplicate,
-    /// Finished messages are forgotten at once.
+    /// Deduplication forgets finished messages at once.
     FinishedForgotten,
-    /// Every third sequence is left out.
+    /// Every third sequence is skipped.
     SequenceLeftOut,
-    /// A report counts whatever its turn is.
+    /// A report is accepted even if its turn is stale.
     StaleTurnAccepted,
-    /// A report counts whatever stage it is of.
+    /// A report is accepted even if the message is in another stage.
     OtherStageAccepted,
-    /// The later outcomes of a chain count although its first one was stale.
+    /// The later outcomes of a chain are accepted although the first one was stale.
     ChainOnAnotherRun,
-    /// The first failed attempt is the last.
+    /// A message fails permanently after one failed attempt.
     FailsAtFirstAttempt,
-    /// Attempts are never exhausted.
+    /// A message is retried forever, regardless of `max_attempts`.
     NeverExhausted,
-    /// The lease of an assignment never ends.
+    /// The lease of an assignment never expires.
     LeasesNeverEnd,
-    /// A refusal for lack of capacity does not hold up what was sent after it.
+    /// After ingest refuses a message for lack of capacity, later messages overtake that message.
     WindowRefusalReorders,
-    /// The watermark passes messages that are still in work.
+    /// The watermark passes messages that are still pending in a stage.
     ReleasedBeforeItsTurn,
-    /// A failed message holds up the interface.
+    /// A failed message is never released, and blocks the interface.
     FailedNotReleased,
-    /// An answer counts whatever its epoch is.
+    /// A consumer's answer is accepted even if its epoch is stale.
     StaleEpochAccepted,
-    /// An answer counts however far beyond what was sent it is.
+    /// A consumer's answer is accepted even for a sequence that was never sent.
     AnswerBeyondReleased,
-    /// A new grant has the old one's epoch.
+    /// A new grant reuses the previous grant's epoch.
     EpochNotRaised,
-    /// A grant is sent to its consumer before it is applied.
+    /// A consumer is told of a grant before the grant is applied.
     GrantBeforeApplied,
-    /// The owner of a prefix does not get a destination back that has been idle.
+    /// The owner of a prefix never gets a destination back after the destination was idle.
     IdleNeverServedAgain,
-    /// An acknowledgement of less moves the checkpoint back.
+    /// An acknowledgment of an earlier sequence moves the checkpoint back.
     CheckpointMovesBack,
-    /// An acknowledgement moves the checkpoint one further than it says.
+    /// An acknowledgment moves the checkpoint one sequence too far.
     CheckpointOneTooFar,
-    /// Any answer that is of the head only is taken, whatever it is of.
+    /// An answer that is valid only for the head, such as a retry, is accepted for any sequence.
     NotHeadAccepted,
-    /// A late report that something is unavailable doubles the pause of a suspended stage.
+    /// A late "unavailable" report doubles the pause of a suspended stage.
     LateReportProlongsPause,
-    /// Any report of success resumes a suspended stage, not only the one that it is tried with.
+    /// Any successful report resumes a suspended stage, not only the probe's report.
     ResumedWithoutProbe,
-    /// A message's deadline goes on while its stage is suspended.
+    /// A message's deadline keeps running while its stage is suspended.
     DeadlineRunsInOutage,
-    /// A snapshot lacks what workers want back of the messages that they deferred.
+    /// A snapshot lacks the defer state that workers attached to deferred messages.
     DeferStateNotInSnapshot,
-    /// The outside knows the work on a message by its sequence, and not by its origin.
+    /// A worker's idempotency key is derived from the message's sequence instead of its origin.
     WorkKnownBySequence,
-    /// A failed message is released at once, whatever the interface does with failures.
+    /// A failed message is released at once, regardless of the interface's `on_failure`.
     HeldReleased,
-    /// The time of a hold is over on some replicas only.
+    /// A failure hold times out on some replicas only.
     HoldEndsOnOneReplica,
-    /// A decision about a held message counts whatever its turn is.
+    /// A decision about a held message is accepted even if its turn is stale.
     StaleDecisionAccepted,
-    /// An edit for one destination goes to another one.
+    /// An edit for one destination is applied to another destination.
     EditForAnotherDestination,
-    /// A cancelled message is completed by a worker that still has it, and delivered.
+    /// A worker's late completion revives a cancelled message, which is then delivered.
     CancelledCompleted,
-    /// Messages of a held key are released as if it were not held.
+    /// Messages of a held key are released instead of parked.
     HeldKeyOvertaken,
-    /// Messages of other keys come again together with those of a key that was held.
+    /// When a key hold ends, messages of other keys re-enter at the tail too.
     StrangerInBlock,
-    /// Messages of a key that was held come again in the wrong order.
+    /// When a key hold ends, the key's messages re-enter in reverse order.
     BlockBackwards,
-    /// A decision about a held key counts whatever hold it is about.
+    /// A decision about a held key is accepted even if it refers to an earlier hold.
     StaleHoldAccepted,
-    /// A single message of a held key can be redriven.
+    /// A single dead letter can be redriven while its key is held.
     HeldDeadLetterRedriven,
-    /// An item that is sent twice counts twice in its order.
+    /// An item that is sent twice is added twice to its multipart order.
     ItemCountedTwice,
-    /// An order becomes a message although some of its items are missing.
+    /// A multipart order becomes a message although some items are missing.
     PartOfOrderReleased,
-    /// A watch that was interrupted, as by a leader change, skips what was decided meanwhile.
+    /// A watch that resumes after an interruption, such as a leader change, skips the events in between.
     WatchSkipsAhead,
-    /// A third of what operators do leaves no audit row.
+    /// A third of operators' actions leave no audit row.
     AuditRowLost,
-    /// A new leader does not derive what there is to do from the state.
+    /// A new leader does not rebuild its queues from the state.
     EffectsNotRebuilt,
-    /// Nothing that should happen after some time ever does.
+    /// The leader's timers never fire.
     TimersNeverFire,
-    /// The leader is not notified of some changes that it applied.
+    /// The leader loops miss the effects of some applied entries.
     EffectsLost,
-    /// Every proposal goes into the log twice.
+    /// Every proposal is appended to the log twice.
     ProposedTwice,
-    /// A node that lost its disk votes as the one it was.
+    /// A node that lost its disk keeps its identity, and votes as if nothing was lost.
     WipedNodeKeepsItsName,
-    /// The log is cut further than it may be.
+    /// A purge removes the whole log, including entries that no snapshot covers.
     PurgedTooFar,
-    /// A receiver's position from before a restore counts beyond the branch point.
+    /// A receiver's position from before a restore is trusted beyond the branch point.
     PositionBeyondBranchCounts,
-    /// A new leader continues the archive at its own committed index, and not at the archive's end.
+    /// A new leader resumes archiving at its own committed index instead of at the archive's end.
     ArchiveSkipsAhead,
-    /// A leader keeps leading for as long as its heartbeats are acknowledged.
+    /// A leader that cannot make progress never steps down while its heartbeats are acknowledged.
     NeverGivesWay,
-    /// An id is known only for as long as it is in memory.
+    /// Message ids are not stored, so deduplication knows only those in memory.
     IdsNotStored,
-    /// No interface has a breaker.
+    /// No interface has a circuit breaker.
     BreakerOff,
-    /// A try that began before an outage counts as an acceptance.
+    /// A successful try that began before an outage counts as evidence that the outage is over.
     StaleAcceptanceCounts,
-    /// The breaker opens only if nothing passes.
+    /// The circuit breaker opens only if no message passes, and so ignores partial outages.
     PartialOutageIgnored,
-    /// No number of passes clears the failures of bad messages.
+    /// The circuit breaker never clears the failures of bad messages, however many others pass.
     FailuresNeverCleared,
-    /// No rejection is final.
+    /// Rejections are never final, although the scenario requires `on_reject = final`.
     FinalRejectionsOff,
-    /// The final rejections of an alarm are not listed.
+    /// Final rejections that raised an alarm are not listed for an operator.
     RejectionsNotListed,
-    /// A gateway's connection writes an old order again.
+    /// A gateway writes an old lab order to the connection again after later ones.
     OldOrderWrittenAgain,
-    /// A gateway takes any silence for a delivery.
+    /// A gateway treats a missing reply as a successful delivery.
     SilenceIsDelivery,
-    /// A gateway reads a rejection that follows a commit as an acceptance.
+    /// A gateway misreads a rejection that follows a commit (CA) as an acceptance.
     LateRejectionMisread,
-    /// A gateway's connections stay open without a grant.
+    /// A gateway keeps connections open after losing the grant.
     ConnectionOutlivesGrant,
-    /// An unanswered order keeps the other interfaces off a shared connection.
+    /// An unanswered lab order blocks the other interfaces on a shared connection.
     IgnoredOrderStopsOthers,
-    /// A gateway takes an internal error of the receiver for the order's fault.
+    /// A gateway treats a receiver's internal error as a rejection of the lab order.
     OutageRejectsOrders,
-    /// A repair drops the repeat of a later message although the redrive before it has passed.
+    /// A repair drops the repeat of a later message although the redrive before the repeat succeeded.
     NeededRepeatDropped,
-    /// A repair leaves the later waiting messages of a key before its copy.
+    /// A repair does not move a key's later waiting messages behind the copy that it appends.
     LaterMessagesNotMoved,
 }
 
 impl Bug {
-    /// The scenario that can find it.
+    /// Returns the scenario that can detect this bug.
     #[must_use]
     pub const fn scenario(self) -> Scenario {
         match self {

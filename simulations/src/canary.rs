@@ -1,5 +1,6 @@
-//! A client that shows whether the cluster accepts, commits and delivers. Histories do not tell of it.
-//! If it has stages, it also changes them live, and checks which ones each message has passed.
+//! The canary: a client whose steady messages show whether the cluster accepts, commits and delivers. Its traffic is
+//! not recorded in the run's history. If the canary's interface has stages, the canary also changes them live, and
+//! checks which stages each message passed.
 
 use ordo_client::proto::{InterfaceConfig, StageConfig, UpdateInterfaceRequest};
 use ordo_client::{Admin, Answer, Cluster, Content, Delivery, Message, Outcome};
@@ -8,30 +9,30 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Name of its host and its interface.
+/// The name of the canary's host and interface.
 pub const NAME: &str = "canary";
-/// Its lists of stages, with a letter for each stage.
+/// The lists of stages that the canary cycles through, with one letter per stage.
 const LISTS: [&str; 5] = ["a", "ba", "c", "ac", "ca"];
 const EVERY: Duration = Duration::from_millis(500);
-/// More than one packet holds, also if HTTP/2 writes it in two parts.
+/// The size of an ordinary payload. It exceeds one packet, even if HTTP/2 writes the payload in two parts.
 const PAYLOAD_BYTES: usize = 4_000;
-/// Takes several seconds on a narrow link.
+/// The size of a large payload, which takes several seconds to cross a bandwidth-limited link.
 pub const LARGE_PAYLOAD_BYTES: usize = 2 << 20;
 
-/// What the canary has received, and is to send.
+/// State shared between the canary and the scenario: what has arrived, and what to send next.
 #[derive(Default)]
 pub struct Canary {
-    /// The time at which the last message that arrived was sent.
+    /// The send time of the most recently received message, in simulated milliseconds.
     pub delivered_ms: Cell<u64>,
-    /// Skip markers that arrived.
+    /// The number of skip markers received.
     pub skipped: Cell<u64>,
-    /// Number of large messages that it is to send next.
+    /// The number of upcoming messages that get a large payload.
     pub sends_large: Cell<u64>,
-    /// The most stages that a message passes, each of which returns a payload of the same size.
+    /// The maximum number of stages that a message passes. Each stage sends back a payload of about the same size.
     pub stages_max: Cell<u64>,
 }
 
-/// Sends and receives for ever.
+/// Runs the canary forever. With `has_stage`, also runs a worker and keeps changing the interface's stages.
 pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
     if has_stage {
         canary
@@ -107,7 +108,8 @@ fn stages(letters: &str) -> Vec<StageConfig> {
     letters.char_indices().map(stage).collect()
 }
 
-/// An update names the version that was read, so no list goes unseen.
+/// Keeps changing the interface's stages live, and asserts that each received message passed the list that applied to
+/// its sequence. Each update is conditional on the version just read, so this function sees every list.
 async fn change_stages(admin: &Admin, passed: &RefCell<Vec<(u64, String)>>) {
     let mut lists = BTreeMap::new();
     loop {
@@ -134,7 +136,7 @@ async fn change_stages(admin: &Admin, passed: &RefCell<Vec<(u64, String)>>) {
             live: true,
             ..Default::default()
         };
-        // The next read shows whether it was made.
+        // Ignore errors: the next read shows whether the update took effect.
         let _ = admin.update_interface_with(request).await;
     }
 }

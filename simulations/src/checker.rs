@@ -1,4 +1,5 @@
-//! Observes all nodes of a run at once: checks Raft's own guarantees and the equality of replicas at every step.
+//! Observes all nodes of a run at once, and checks at every step that Raft's safety properties hold and that the
+//! replicas are equal.
 
 use crate::run::Notes;
 use crate::sim_host::SimHost;
@@ -13,14 +14,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Number of interfaces up to which all are checked after every apply batch. Up to twice as many are checked after
-/// every second one, and so on: the rules hold between any two checks.
+/// The maximum number of interfaces for which the per-interface checks run after every apply batch. With up to twice as
+/// many, the checks run after every second batch, and so on. This is sound because the checked rules hold between any
+/// two points.
 const INTERFACES_AT_ONCE: usize = 100;
-/// Number of log indexes after which replicas are compared in everything that they have in memory; with more than
-/// [`INTERFACES_AT_ONCE`] interfaces, as many times more.
+/// The interval, in log indexes, at which the replicas' whole in-memory state is compared. The interval grows by this
+/// much for every [`INTERFACES_AT_ONCE`] interfaces.
 const STATES_COMPARED_EVERY: u64 = 16;
 
-/// Observes all nodes of a run. Cheap to clone.
+/// Observes all nodes of one cluster, and checks Raft's safety properties and that the replicas agree. Cheap to clone.
 #[derive(Clone)]
 pub struct Watch {
     notes: Notes,
@@ -31,53 +33,53 @@ pub struct Watch {
 #[derive(Default)]
 struct Inner {
     nodes: BTreeMap<u64, Node>,
-    /// State of nodes before they lost their disks: their acknowledgements counted.
+    /// The state of nodes just before they lost their disks. Their earlier acknowledgments still count toward quorums.
     before_wipe: BTreeMap<u64, Node>,
-    /// Every entry that was ever in a log, by index and leader.
+    /// The content hash of every entry that was ever in any log, keyed by log index and leader.
     written: BTreeMap<(u64, LeaderId), u128>,
-    /// Entry applied at each index by the first node that got there.
+    /// The entry at each log index, as applied by the first node to reach that index.
     committed: BTreeMap<u64, Stamp>,
-    /// Digest of the state after an index, by the first node that ended an apply batch there.
+    /// The state digest after each log index, from the first node that ended an apply batch there.
     digests: BTreeMap<u64, u128>,
 }
 
-/// Leader of an entry, and hash of its content.
+/// Identifies a log entry by its leader and the hash of its contents.
 type Stamp = (LeaderId, u128);
 
-/// One node, as it must remember itself.
+/// The checker's record of one node, including everything that the node must still have after a restart.
 #[derive(Default)]
 struct Node {
     log: BTreeMap<u64, Stamp>,
     purged: u64,
-    /// Index up to which it reported to consensus that its log is safe.
+    /// The last log index that the node has reported to Raft as durable.
     acknowledged: u64,
     vote: Option<Vote>,
     applied: u64,
-    /// Index that was applied when it began to lead; `None` if it has not led since it was started.
+    /// The node's applied index when it last became leader, or `None` if it has not led since it started.
     leads_from: Option<u64>,
-    /// Suspended stages, and for each its generation and whether it is being tried.
+    /// The suspended stages, each with its generation and whether a probe is in flight.
     pauses: BTreeMap<(InterfaceId, StageNumber), (u32, bool)>,
     /// Number of apply batches.
     batches: usize,
     progress: BTreeMap<InterfaceId, InterfaceProgress>,
     status: Option<RaftStatus>,
-    /// The position in the leader's run after the last apply batch. A restore begins the runs anew.
+    /// The incarnation and proposal position after the last apply batch. Positions start over in a new incarnation.
     run: Option<(Incarnation, RunPosition)>,
 }
 
-/// Positions of an interface that may only grow.
+/// The counters of an interface that must never decrease.
 #[derive(Default, Clone, PartialEq, Eq)]
 struct InterfaceProgress {
     last: Sequence,
     watermark: Sequence,
-    /// Checkpoint and epoch by the destination's name, since an update may change the list of destinations.
+    /// Each destination's (checkpoint, epoch). Keyed by name, because an update may renumber the destinations.
     checkpoints: BTreeMap<String, (u64, u64)>,
 }
 
-/// State of consensus as reported by a node. Term, committed and applied only grow within one start.
+/// A node's Raft metrics. The term and the committed and applied indexes never decrease between restarts.
 #[derive(Clone, Copy, Debug)]
 pub struct RaftStatus {
-    /// Present term.
+    /// The current term.
     pub term: u64,
     /// Index up to which the log is purged.
     pub purged: u64,
@@ -92,7 +94,7 @@ pub struct RaftStatus {
 }
 
 impl RaftStatus {
-    /// Reads the state from a node, if it runs.
+    /// Reads the Raft metrics of a node. Returns `None` if the node is not running.
     #[must_use]
     pub fn of(host: &SimHost) -> Option<Self> {
         let metrics = host.running()?.raft.metrics();
@@ -109,17 +111,17 @@ impl RaftStatus {
     }
 }
 
-/// The voters, and the index since which they are.
+/// The voters of a membership, and the log index from which the membership applies.
 #[derive(Debug, Default)]
 pub struct Voters {
-    /// One set, or two while the membership changes: then a quorum of each is needed.
+    /// One set of node ids, or two during joint consensus, when a quorum of each set is needed.
     pub sets: Vec<BTreeSet<u64>>,
-    /// Index of the entry with this membership.
+    /// The log index of the entry that introduced this membership.
     pub since: u64,
 }
 
 impl Voters {
-    /// Reads the voters from a node; there are none while it does not run.
+    /// Reads the voters from a node's Raft metrics. The result is empty if the node is not running.
     #[must_use]
     pub fn seen_by(host: &SimHost) -> Self {
         let Some(context) = host.running() else {
@@ -145,7 +147,7 @@ fn stamp(entry: &Entry) -> Stamp {
 }
 
 impl Watch {
-    /// Creates a watch that has seen nothing yet.
+    /// Creates a checker that has observed nothing yet, and reports violations to `notes`.
     #[must_use]
     pub fn new(notes: Notes) -> Self {
         Self {
@@ -165,7 +167,8 @@ impl Watch {
         }
     }
 
-    /// Records that a disk was reverted. Raft guarantees nothing from then on, so these checks end.
+    /// Records that a disk was reverted to an older image. Raft guarantees nothing after that, so the checker stops
+    /// reporting violations.
     pub fn reverted(&self) {
         self.has_revert.store(true, Ordering::Relaxed);
     }
@@ -176,14 +179,14 @@ impl Watch {
         self.has_revert.load(Ordering::Relaxed)
     }
 
-    /// The highest index that any node has applied.
+    /// Returns the highest log index that any node has applied.
     #[must_use]
     pub fn last_applied(&self) -> u64 {
         self.lock().committed.keys().next_back().map_or(0, |it| *it)
     }
 
-    /// Returns true if `entry` was committed in a cluster of three voters. Its nodes may have been destroyed before any of
-    /// them applied it.
+    /// Returns true if `entry` was committed, assuming a cluster of three voters. An entry that is durable on two nodes
+    /// counts, because the nodes may have been destroyed before any of them applied it.
     #[must_use]
     pub fn is_committed(&self, entry: &Entry) -> bool {
         let inner = self.lock();
@@ -196,7 +199,7 @@ impl Watch {
         }
     }
 
-    /// The index through which a node has the committed log safe on its disk.
+    /// Returns the last committed log index that is durable on the node's disk.
     #[must_use]
     pub fn committed_on(&self, host: &SimHost) -> u64 {
         let inner = self.lock();
@@ -215,7 +218,8 @@ impl Watch {
         }
     }
 
-    /// Checks the log that a node has opened: it must contain everything that the node acknowledged.
+    /// Checks the log that a node has opened at startup, which must contain every entry and vote that the node
+    /// acknowledged.
     pub fn log_opened(
         &self,
         host: &SimHost,
@@ -253,7 +257,7 @@ impl Watch {
         }
         if purged < node.purged {
             let before = node.purged;
-            // A purge that was not synced is repeated; the entries do no harm.
+            // An unsynced purge may be undone by a crash. That is harmless, and the node repeats the purge.
             self.notes.line(format_args!(
                 "{} purge {before} back at {purged}",
                 host.name
@@ -265,7 +269,7 @@ impl Watch {
         if node.vote < vote {
             node.vote = vote;
         }
-        // The state is replayed from the last flush, so the positions that only grow start over.
+        // The node replays the log from the last flush, so reset the counters that must never decrease.
         node.status = None;
         node.applied = 0;
         node.leads_from = None;
@@ -277,7 +281,7 @@ impl Watch {
         ));
     }
 
-    /// Records a vote that the node reports as safe.
+    /// Records a vote that the node reports as durable, and checks that votes never go back.
     pub fn vote_saved(&self, host: &SimHost, vote: &Vote) {
         let mut inner = self.lock();
         let node = inner.nodes.entry(host.id).or_default();
@@ -293,7 +297,7 @@ impl Watch {
             .line(format_args!("{} saves {vote:?}", host.name));
     }
 
-    /// Checks entries that go into a node's log.
+    /// Records entries that a node appends to its log, and checks Raft's log matching property.
     pub fn appended(&self, host: &SimHost, entries: &[Entry]) {
         let mut inner = self.lock();
         for entry in entries {
@@ -319,12 +323,12 @@ impl Watch {
         }
     }
 
-    /// Records that a node reports its log as safe up to `last`.
+    /// Records that a node reports its log as durable up to `last`.
     pub fn acknowledged(&self, host: &SimHost, last: Option<LogId>) {
         let Some(last) = last else { return };
         let mut inner = self.lock();
         let node = inner.nodes.entry(host.id).or_default();
-        // The entry may have been cut off meanwhile.
+        // The entry may have been truncated since the write began.
         if node
             .log
             .get(&last.index)
@@ -334,7 +338,7 @@ impl Watch {
         }
     }
 
-    /// Checks that a node may cut these entries off its log's end.
+    /// Records that a node truncates its log after `kept`, and checks that no committed entry is removed.
     pub fn truncated(&self, host: &SimHost, kept: Option<LogId>) {
         let mut inner = self.lock();
         let inner = &mut *inner;
@@ -359,7 +363,7 @@ impl Watch {
         }
     }
 
-    /// Checks that a node may purge the beginning of its log.
+    /// Records that a node purges its log up to and including `through`.
     pub fn purged(&self, host: &SimHost, through: LogId) {
         let mut inner = self.lock();
         let node = inner.nodes.entry(host.id).or_default();
@@ -372,7 +376,8 @@ impl Watch {
         ));
     }
 
-    /// Checks the state of a node that has applied entries up to `last`.
+    /// Checks a node that has applied entries up to log index `last`: the entries must match those applied elsewhere,
+    /// and the resulting state must agree with the other replicas.
     pub fn applied(&self, host: &SimHost, voters: &Voters, state: &State, last: u64) {
         let mut inner = self.lock();
         let first = inner.nodes.entry(host.id).or_default().applied + 1;
@@ -417,14 +422,15 @@ impl Watch {
         }
     }
 
-    /// Checks that an interface stays within its limits, however long a consumer stalls.
+    /// Checks that every interface stays within its limits on window, backlog and remembered ids, however long a
+    /// consumer stalls.
     fn check_caps(&self, host: &SimHost, state: &State) {
         for interface in state.interfaces() {
             let config = &interface.config;
             let window = u64::from(config.window);
             let backlog = config.backlog;
             let beyond = interface.window() > window || interface.backlog() > backlog + window;
-            // What was made from other messages needs no capacity.
+            // Copies such as redrives are exempt from the limits.
             let redriven = if beyond {
                 interface
                     .slots()
@@ -437,7 +443,7 @@ impl Watch {
             let finished_max = u64::from(config.dedup_messages).max(interface.known_at_restore());
             let held = [
                 ("unreleased", interface.window(), window + redriven),
-                // While the backlog is full nothing is accepted; earlier messages are still released.
+                // A full backlog stops ingest, but up to a window of accepted messages can still be released.
                 ("released", interface.backlog(), backlog + window + redriven),
                 ("finished", finished, finished_max),
             ];
@@ -458,8 +464,9 @@ impl Watch {
         }
     }
 
-    /// Checks that a suspended stage is resumed, or its pause prolonged, only by what became of the message that it was
-    /// tried with. A leader learns of that after it has applied the try, so in a later batch.
+    /// Checks on the leader that only a probe's outcome resumes a suspended stage or extends its pause. The leader
+    /// learns the outcome only after applying the start of the probe, so the probe must be visible after an earlier
+    /// batch.
     fn check_pauses(
         &self,
         node: &mut Node,
@@ -499,7 +506,7 @@ impl Watch {
         node.pauses = pauses;
     }
 
-    /// Checks that applied entries are safe on a quorum.
+    /// Checks that the entry at `index`, which a node has applied, is durable on a quorum of voters.
     fn check_quorum(
         &self,
         inner: &Inner,
@@ -508,7 +515,7 @@ impl Watch {
         index: u64,
         stamp: Stamp,
     ) {
-        // While the membership changes, openraft decides which one counts for an entry.
+        // Skip entries around a membership change, where openraft decides which membership applies.
         if voters.since + 2 >= index {
             return;
         }
@@ -537,7 +544,8 @@ impl Watch {
         }
     }
 
-    /// Compares a replica with the others: what it has stored, and now and then everything that it has in memory.
+    /// Compares a replica's stored rows with those of the other replicas at the same index. Periodically includes the
+    /// whole in-memory state.
     fn check_digest(&self, inner: &mut Inner, host: &SimHost, state: &State, index: u64) {
         let mut digest = host.memory().digest();
         let larger = state.interfaces().count() / INTERFACES_AT_ONCE + 1;
@@ -559,7 +567,7 @@ impl Watch {
         }
     }
 
-    /// Checks that checkpoint, watermark and last sequence only grow along the log.
+    /// Checks that each interface's last sequence, watermark, checkpoints and epochs never decrease along the log.
     fn check_progress(&self, node: &mut Node, host: &SimHost, state: &State) {
         for interface in state.interfaces() {
             let names = interface.config.destinations.iter();
@@ -597,8 +605,8 @@ impl Watch {
         }
     }
 
-    /// Checks a node whose loops begin to lead in `term`: it must have everything that was applied under earlier
-    /// leaders. A later leader may exist already.
+    /// Checks leader completeness when a node's leader loops start in `term`: the node must have every entry that was
+    /// applied under earlier leaders. Entries of later leaders, which may already exist, are ignored.
     pub fn leads(&self, host: &SimHost, term: u64, applied: u64) {
         let mut inner = self.lock();
         let inner = &mut *inner;
@@ -620,7 +628,7 @@ impl Watch {
         }
     }
 
-    /// Checks a state that a node got from a snapshot up to `last`.
+    /// Checks the state that a node has installed from a snapshot ending at log index `last`.
     pub fn installed(&self, host: &SimHost, state: &State, last: u64) {
         let mut inner = self.lock();
         self.notes.count("snapshots installed");
@@ -632,7 +640,8 @@ impl Watch {
         self.check_progress(node, host, state);
     }
 
-    /// Checks the state of consensus reported by a node; called between two steps.
+    /// Checks a node's Raft metrics between two simulation steps: the indexes must be in order and must not decrease,
+    /// and a leader must have the storage id that the membership lists.
     pub fn look(&self, host: &SimHost, now: RaftStatus) {
         if let Some(context) = host.running() {
             let metrics = context.raft.server_metrics().borrow_watched().clone();

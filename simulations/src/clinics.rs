@@ -1,7 +1,9 @@
-//! Interfaces that come and go under a prefix, whose owner and standby store positions in one database.
+//! Tests prefix subscriptions with short-lived interfaces, called clinics. The prefix's owner and a standby consumer
+//! store their positions in one database.
 //!
-//! Each clinic gets a few messages, with pauses in which it may become idle, and must not be held meanwhile. Then the
-//! database loses its position, which must hold it without another message. Histories do not tell of clinics.
+//! Each clinic gets a few messages, with pauses in which it may become idle, and must not be held during that time.
+//! Then the database loses the clinic's position, which must cause a hold without any further message. Clinics are not
+//! recorded in the run's history.
 
 use crate::run::Notes;
 use ordo_client::proto::{Interface, InterfaceConfig};
@@ -18,23 +20,23 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Counts the clinics that were held after their loss.
+/// The name of the counter for clinics that were correctly held after the database lost their position.
 pub const LOSSES_FOUND: &str = "losses found on quiet interfaces";
 const PREFIX: &str = "clinic/";
 const MESSAGES: u32 = 3;
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 const PAUSE_MS_MAX: u64 = 3_000;
-/// Age of the positions that a read returns, so that acknowledgments can overtake them.
+/// The latency of a database read. The returned positions are this stale, so acknowledgments can overtake them.
 const READ_TIME: Duration = Duration::from_millis(300);
 const AGAIN: Duration = Duration::from_millis(200);
-/// Time limit for each step once there are no more faults.
+/// The time limit for each step of a clinic's lifecycle, counted once the faults have ended.
 const STEP_WITHIN: Duration = Duration::from_secs(90);
 
-/// The receiver's database, which outlives its consumers.
+/// The receiver's simulated database of positions, which survives crashes of the consumers.
 #[derive(Default)]
 pub struct Database {
     positions: Mutex<BTreeMap<String, Position>>,
-    /// The interfaces whose positions can no longer be found.
+    /// The names of the interfaces whose positions the database has lost.
     lost: watch::Sender<BTreeSet<String>>,
 }
 
@@ -64,7 +66,7 @@ impl Database {
     }
 }
 
-/// Serves all clinics or stands by, for ever.
+/// Runs a consumer of the clinics' prefix forever, as either the owner or the standby.
 pub async fn receive(cluster: Cluster, database: Arc<Database>) {
     let consumer = cluster.consumer().start().expect("it has no settings");
     let mut losses = database.lost.subscribe();
@@ -89,7 +91,7 @@ pub async fn receive(cluster: Cluster, database: Arc<Database>) {
     }
 }
 
-/// Opens and closes one clinic after another, until `ending`.
+/// Creates, tests and deletes one clinic after another, until `ending` is cancelled.
 pub async fn open_and_close(
     cluster: Cluster,
     database: &Database,
@@ -118,7 +120,8 @@ struct Clinic<'a> {
 }
 
 impl Clinic<'_> {
-    /// An error is the name of the check that has failed.
+    /// Runs one clinic's lifecycle: creates the interface, sends messages, loses the position, waits for the hold, and
+    /// deletes the interface. On failure, returns the name of the violated check.
     async fn live(
         &self,
         producer: &Producer,
@@ -151,12 +154,13 @@ impl Clinic<'_> {
         self.wait_until(is_behind)
             .await
             .ok_or("quiet_losses_are_found")?;
-        // If this fails, a held interface stays under the prefix.
+        // Ignore errors: a failed deletion only leaves a held interface under the prefix.
         let _ = self.admin.delete_interface(name, true).await;
         Ok(())
     }
 
-    /// Returns `None` if it takes too long after the end of the faults.
+    /// Polls the clinic's interface until `is_reached` is true. Returns `None` if that takes more than `STEP_WITHIN`
+    /// after the end of the faults.
     async fn wait_until(&self, is_reached: fn(&Interface) -> bool) -> Option<Interface> {
         let reached = async {
             loop {

@@ -13,7 +13,7 @@ thread_local! {
     static NOW: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// From now on, all clocks of this thread show this many milliseconds after the start of the run.
+/// Sets all clocks of this thread to `elapsed_ms` milliseconds after the start of the run.
 pub fn set(elapsed_ms: u64) {
     let now = Duration::from_millis(WALL_START_MS + elapsed_ms);
     NOW.set(Some(now));
@@ -26,7 +26,8 @@ pub fn set(elapsed_ms: u64) {
     }
 }
 
-/// Takes the place of the C library's function. The monotonic clock shows the same time as the wall clock.
+/// Overrides the C library's `clock_gettime` with the simulated time. The monotonic clock shows the same time as the
+/// wall clock.
 ///
 /// # Safety
 /// `time` must be valid for a write.
@@ -45,7 +46,7 @@ unsafe extern "C" fn clock_gettime(
         tv_sec: now.as_secs().cast_signed(),
         tv_nsec: now.subsec_nanos().into(),
     };
-    // SAFETY: the caller guarantees it.
+    // SAFETY: the caller guarantees that `time` is valid for a write.
     unsafe { time.write(simulated) };
     0
 }

@@ -1,7 +1,7 @@
-//! Who causes each command of the state machine in the simulations, or why nobody does.
+//! Records for each command of the state machine which scenario exercises it, or why none does.
 //!
-//! The table is an exhaustive match, so a new command does not compile without a row. A full sweep fails if a
-//! command that is said to have an actor never took effect.
+//! The table is an exhaustive match, so a new command does not compile without a row. A full sweep fails if a command
+//! that is listed with an actor never took effect.
 
 use crate::run::Notes;
 use crate::world::Scenario::{self, Disaster, Faults, Gateway, Repairs};
@@ -11,9 +11,9 @@ use ordo_core::{Command, Refusal, Reply};
 /// How the simulations cover a command.
 #[derive(Clone, Copy)]
 enum Coverage {
-    /// It takes effect in every full sweep of this scenario.
+    /// The command takes effect at least once in every full sweep of this scenario.
     Actor(Scenario),
-    /// No simulated leader proposes it, for this reason.
+    /// No simulation proposes the command, for the given reason.
     NoActor(&'static str),
 }
 
@@ -30,22 +30,23 @@ macro_rules! table {
 }
 
 table! {
-    // Producers.
+    // Commands of producers.
     Ingest | BeginOrder | AddItems | FinishOrder | AbandonOrder => Actor(Faults),
-    // Workers and consumers.
+    // Commands of workers and consumers.
     Report | Loss | Grant | GrantEnd | Answer | NoteDelivery => Actor(Faults),
     GrantPrefix | PresentPosition => Actor(Faults),
-    // The leader.
+    // Commands that the leader proposes by itself.
     ProbeStage | ExpireDeadline | ExpireOrder | Continue => Actor(Faults),
-    // Operators.
+    // Commands of operators.
     CreateInterface | UpdateInterface | DeleteInterface | HoldDelivery | EndDeliveryHold => Actor(Faults),
     Resolve | ResolveKey | Cancel | DiscardDeadLetter | RedriveDeadLetter | RedriveDeadLetters => Actor(Faults),
     Resend | Reprocess | DismissRejections => Actor(Faults),
     Operate | RecordAction | RaiseLevel | ChangeAccess => Actor(Faults),
     ReleaseInterfaces | MarkReceived => Actor(Disaster),
-    // The gateway.
+    // Commands of the gateway.
     TrackReplies | CountUnmatched => Actor(Gateway),
-    // Repairs, and the leader when an hour of retention lasts a second.
+    // Commands of repairs, and the expiry of records, which only this scenario reaches because it shortens an hour of
+    // retention to a second.
     RepairMessages | ManageRepair | ForgetFinished => Actor(Repairs),
 
     Restore => NoActor("disasters apply it offline, without a leader"),
@@ -65,7 +66,7 @@ table! {
 const FROM_ORIGINAL: &str = "redrives from the original";
 const REJECTED_LATE: &str = "late rejections";
 
-/// Counts a command that was applied, unless it was refused or found nothing to dismiss.
+/// Counts an applied command for the coverage check, unless the command was refused or found nothing to dismiss.
 pub fn count(notes: &Notes, command: &Command, reply: &Reply) {
     match (command, reply) {
         (Command::RefuseIngest(_), Reply::Refused(Refusal::ProducerRefused(_))) => {}
@@ -82,7 +83,7 @@ pub fn count(notes: &Notes, command: &Command, reply: &Reply) {
     notes.count(name_of(command));
 }
 
-/// The commands that have no actor, each with the reason.
+/// Returns the commands that no simulation exercises, as (name, reason).
 pub fn without_actor() -> impl Iterator<Item = (&'static str, &'static str)> {
     TABLE.iter().filter_map(|(name, coverage)| match coverage {
         Actor(_) => None,
@@ -90,7 +91,7 @@ pub fn without_actor() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// The counts that a full sweep of a scenario must have.
+/// Returns the names of the command counters that must be nonzero after a full sweep of `scenario`.
 pub fn required(scenario: Scenario) -> impl Iterator<Item = &'static str> {
     let variants = [FROM_ORIGINAL, REJECTED_LATE].map(|name| (name, Actor(Faults)));
     let rows = TABLE.iter().copied().chain(variants);

@@ -1,4 +1,4 @@
-//! The log's disk: in memory, with crash points and faults.
+//! The simulated disk for the Raft log: in memory, with crash points and injected faults.
 
 use crate::bugs::{self, Bug};
 use crate::points::Point;
@@ -8,7 +8,7 @@ use ordo_test_support::MemDisk;
 use std::io;
 use std::sync::Arc;
 
-/// The disk of one start of a node.
+/// The log's disk as one boot of a node sees it. Operations fail once that boot has crashed.
 pub struct SimDisk {
     host: Arc<SimHost>,
     boot: u64,
@@ -16,7 +16,7 @@ pub struct SimDisk {
 }
 
 impl SimDisk {
-    /// Wraps `disk` of the machine `host` for one start of its node.
+    /// Wraps the `disk` of `host` for the node's boot number `boot`.
     #[must_use]
     pub fn new(host: Arc<SimHost>, boot: u64, disk: MemDisk) -> Self {
         Self { host, boot, disk }

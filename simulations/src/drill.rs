@@ -1,4 +1,5 @@
-//! The clients of a run with disasters: the drill of `ordo-oracle`, on a host that never crashes.
+//! Runs the disaster drill of `ordo-oracle`, which provides the clients of the disaster scenario, on a host that never
+//! crashes.
 
 use crate::checker::Watch;
 use crate::network;
@@ -13,48 +14,49 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 use turmoil::Sim;
 
-/// Count of the runs in which a restore lost a message.
+/// The name of the counter for runs in which a restore lost a message.
 pub const LOSSES: &str = "runs with lost messages";
-/// Count of the runs in which a stage ran before and after a restore, with the same idempotency key.
+/// The name of the counter for runs in which a stage ran both before and after a restore with the same idempotency key.
 pub const KEYS_KEPT: &str = "runs with keys kept over a restore";
-/// Count of the runs in which a destination was held.
+/// The name of the counter for runs in which a destination was held because its receiver was ahead of the restored
+/// cluster.
 pub const RECEIVERS_AHEAD: &str = "runs with receivers ahead";
 const HOST: &str = "drill";
-/// Pause between two notes of what has been accepted.
+/// The interval at which the drill records which messages have been accepted.
 const MARK_EVERY: Duration = Duration::from_millis(50);
-/// New messages that every receiver must store after a release.
+/// The number of new messages that every receiver must store after the restore holds are released.
 const FRESH: u64 = 3;
 
-/// What the drill does next.
+/// An instruction from the disaster scenario to the drill.
 pub enum Step {
     /// Restart some receivers.
     RestartReceivers,
-    /// Keep the workers' reports back until the next release.
+    /// Withhold the workers' reports until the next `Release`.
     HoldWork,
-    /// Note a restore that has the committed log through `kept_index`. `watch` observes the new cluster.
+    /// Record a restore that kept the committed log through `kept_index`. `watch` is the checker of the new cluster.
     Restored {
         loss: Loss,
         kept_index: u64,
         watch: Watch,
     },
-    /// Follow the operator's procedure.
+    /// Follow the operator's procedure for releasing the restore holds.
     Release(Loss),
     /// Wait until new messages have reached all receivers.
     GoOn,
-    /// Stop the load, and check the events.
+    /// Stop the load, and check the recorded events.
     Finish,
 }
 
-/// Sends steps to the drill, which takes them one at a time.
+/// A handle that sends instructions to the drill, which executes them one at a time.
 pub struct DrillHost {
     hosts: [String; 1],
     steps: UnboundedSender<Step>,
-    /// Number of unfinished steps, including the start.
+    /// The number of unfinished instructions. Starting the drill counts as one.
     unfinished: Rc<Cell<u32>>,
 }
 
 impl DrillHost {
-    /// Starts the drill against `nodes`, whose first cluster `watch` observes.
+    /// Starts the drill against `nodes`. `watch` is the checker of the first cluster.
     pub fn begin(
         sim: &mut Sim<'_>,
         nodes: Vec<String>,
@@ -89,14 +91,14 @@ impl DrillHost {
         }
     }
 
-    /// Gives the drill a step.
+    /// Queues an instruction for the drill.
     pub fn send(&self, step: Step) {
         self.unfinished.set(self.unfinished.get() + 1);
-        // A drill that has failed ends the run.
+        // The send fails only if the drill has failed, which ends the run anyway.
         let _ = self.steps.send(step);
     }
 
-    /// Returns true if all steps are done.
+    /// Returns true if the drill has finished all instructions.
     pub fn is_idle(&self) -> bool {
         self.unfinished.get() == 0
     }
@@ -121,7 +123,7 @@ impl Runner {
     async fn run(mut self) -> Result<(), DrillError> {
         let cluster = network::cluster(&self.nodes, self.plan.seed, None);
         let mut drill = Drill::start(&cluster, self.plan.clone()).await?;
-        // Everything in a mark was accepted by an entry at or before its index.
+        // Pairs of log index and mark. Every message in the mark was accepted at or before the index.
         let mut marks: Vec<(u64, Mark)> = Vec::new();
         loop {
             self.unfinished.set(self.unfinished.get() - 1);
@@ -133,7 +135,7 @@ impl Runner {
             };
             match step {
                 Step::RestartReceivers => drill.restart_receivers(),
-                // Faults may keep assignments away, so this does not wait for them.
+                // Faults may prevent assignments from arriving, so wait for them only briefly.
                 Step::HoldWork => drop(timeout(MARK_EVERY, drill.hold_work()).await),
                 Step::Restored {
                     loss,

@@ -1,4 +1,4 @@
-//! Faults of a run, and the random choice of them.
+//! The faults that can be injected into a run, and their random selection.
 
 use crate::points::{Down, Point, Trap};
 use crate::sim_host::DiskFault;
@@ -8,21 +8,21 @@ use rand::rngs::StdRng;
 /// Upper bound for the latency of a slow link, in milliseconds.
 pub const LATENCY_MS_MAX: u64 = 3_000;
 
-/// Target of a fault, chosen when it is injected.
+/// The node that a fault targets, resolved at the moment of injection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// The leader, or any node while there is none.
+    /// The leader, or a random node if there is no leader.
     Leader,
-    /// Any node that does not lead.
+    /// A random node other than the leader.
     Follower,
-    /// Any node.
+    /// A random member of the cluster.
     Any,
 }
 
-/// Directions that are cut.
+/// The direction of a node's traffic that a network fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// Both.
+    /// Traffic to and from the node is lost.
     Both,
     /// Everything that the node sends is lost.
     Out,
@@ -30,23 +30,23 @@ pub enum Way {
     In,
 }
 
-/// A fault.
+/// A fault that can be injected into a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fault {
     /// A node crashes at once.
     Crash {
-        /// Node that it hits.
+        /// The node that crashes.
         who: Who,
         /// Kind of crash.
         down: Down,
         /// Time until the node starts again, in milliseconds.
         down_ms: u64,
     },
-    /// A crash waits for its moment.
+    /// A node crashes when it reaches a chosen crash point.
     Trap {
-        /// Node that it hits.
+        /// The node that crashes.
         who: Who,
-        /// The moment, and the kind of crash.
+        /// The crash point, and the kind of crash.
         trap: Trap,
     },
     /// All nodes lose power together.
@@ -54,13 +54,13 @@ pub enum Fault {
         /// Time until the nodes start again, in milliseconds.
         down_ms: u64,
     },
-    /// A node is cut off from the other nodes.
+    /// A node is partitioned from the other nodes.
     Cut {
-        /// Node that it hits.
+        /// The node that is partitioned.
         who: Who,
-        /// Directions that are cut.
+        /// The direction in which traffic is lost.
         way: Way,
-        /// Cuts clients off from it, too.
+        /// Whether the node is partitioned from clients too.
         clients: bool,
         /// Duration, in milliseconds.
         ms: u64,
@@ -70,16 +70,16 @@ pub enum Fault {
         /// Duration, in milliseconds.
         ms: u64,
     },
-    /// Segments are lost. There is no retransmission, so connections hang.
+    /// TCP segments are lost. The simulated TCP does not retransmit, so affected connections hang.
     Loss {
-        /// Segments lost in a thousand.
+        /// The loss rate, in segments per thousand.
         permille: u32,
         /// Duration, in milliseconds.
         ms: u64,
     },
-    /// Messages to and from a node are slow.
+    /// All links to and from a node have high latency.
     Slow {
-        /// Node that it hits.
+        /// The node whose links are slow.
         who: Who,
         /// Latency, in milliseconds.
         latency_ms: u64,
@@ -88,53 +88,53 @@ pub enum Fault {
     },
     /// A disk is slow.
     DiskBusy {
-        /// Node that it hits.
+        /// The node whose disk is slow.
         who: Who,
-        /// Longest time for a group of writes, in milliseconds.
+        /// The maximum duration of a batch of writes, in milliseconds.
         busy_ms: u64,
         /// Duration, in milliseconds.
         ms: u64,
     },
-    /// A disk fails: the node stops by itself, and comes back once the disk was replaced by a good copy.
+    /// A disk fails. The node stops by itself, and restarts on a working disk with the same contents.
     Disk {
-        /// Node that it hits.
+        /// The node whose disk fails.
         who: Who,
         /// Kind of failure.
         fault: DiskFault,
     },
-    /// A wall clock jumps, and runs fast or slow from then on. If it jumps ahead, the machine was suspended.
+    /// A wall clock jumps, and drifts from then on. A forward jump also counts as a suspension of the machine.
     Clock {
-        /// Node that it hits.
+        /// The node whose clock changes.
         who: Who,
         /// Size of the jump, in milliseconds.
         offset_ms: i64,
-        /// Parts in a thousand by which it runs fast.
+        /// The clock's drift in parts per thousand. Positive values make the clock run fast.
         drift: i64,
     },
-    /// Some of the leader's proposals are refused or late.
+    /// Some of the leader's proposals are refused or delayed.
     Proposals {
         /// Duration, in milliseconds.
         ms: u64,
     },
-    /// Leadership is handed over.
+    /// Leadership is transferred to another node.
     Transfer,
     /// A node takes a snapshot.
     Snapshot {
-        /// Node that it hits.
+        /// The node that takes the snapshot.
         who: Who,
     },
     /// A new node joins and becomes a voter.
     Grow,
-    /// A voter is removed, and its machine is taken away.
+    /// A voter is removed from the cluster, and is no longer a target of faults.
     Shrink,
-    /// A voter loses its disk and rejoins by the operator's command.
+    /// A voter loses its disk, and the operator adds the node again.
     Replace,
-    /// A client's process ends and starts again.
+    /// A client's process crashes and restarts.
     ClientCrash {
-        /// Time until it starts again, in milliseconds.
+        /// Time until the client restarts, in milliseconds.
         down_ms: u64,
     },
-    /// A client is cut off from all nodes.
+    /// A client is partitioned from all nodes.
     ClientCut {
         /// Duration, in milliseconds.
         ms: u64,
@@ -142,10 +142,10 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Prefix of the names of all kinds, which tells faults from their consequences.
+    /// The prefix of all counters of injected faults, which distinguishes them from counters of their consequences.
     pub const LABEL: &str = "fault: ";
 
-    /// Name of its kind in counts, after [`Fault::LABEL`].
+    /// Returns the name of the counter for this kind of fault, which begins with [`Fault::LABEL`].
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -186,7 +186,7 @@ fn who(rng: &mut StdRng) -> Who {
     }
 }
 
-/// Draws the time for which something is down: mostly short, sometimes so long that a snapshot is needed to catch up.
+/// Draws a downtime in milliseconds: mostly short, but sometimes so long that the node needs a snapshot to catch up.
 fn down_ms(rng: &mut StdRng) -> u64 {
     match rng.random_range(0..10) {
         0..=5 => rng.random_range(50..2_000),
@@ -211,7 +211,7 @@ fn trap(rng: &mut StdRng) -> Trap {
     }
 }
 
-/// Kinds of faults in a run: each seed has another mix, in which some kinds are frequent.
+/// The weighted kinds of fault in one run. Each seed draws a different mix, in which some kinds dominate.
 #[derive(Clone, Debug)]
 pub struct Mix {
     weights: Vec<(u32, Kind)>,
@@ -242,7 +242,7 @@ enum Kind {
 }
 
 impl Mix {
-    /// Draws the mix of one seed.
+    /// Draws a random mix of faults for one run.
     pub fn draw(rng: &mut StdRng) -> Self {
         use Kind::*;
         let kinds = [
@@ -283,8 +283,9 @@ impl Mix {
         }
     }
 
-    /// Draws the mix of a seed with a disaster, which always has crashes and leader changes. Its scenario decides who the
-    /// members are, its clients must survive, and its check of `--until` needs clocks that agree.
+    /// Draws the mix for a run with disasters, which always includes crashes and leader changes. The mix has no
+    /// membership changes, which the scenario controls; no client crashes, because the clients must survive; and no
+    /// clock faults, because the check of `--until` needs clocks that agree.
     pub fn draw_for_disaster(rng: &mut StdRng) -> Self {
         use Kind::*;
         let mut mix = Self::draw(rng);

@@ -1,5 +1,6 @@
-//! Wards, two gateways, a laboratory and a clerk. All but the gateways keep their own records, from which the gateway's
-//! promise is checked.
+//! The simulated hospital of the gateway scenario: wards that send lab orders, two real gateways, a laboratory, and an
+//! operator called the clerk. All but the gateways keep their own records, against which the gateway's guarantee is
+//! checked.
 
 mod clerk;
 mod flow;
@@ -29,9 +30,9 @@ use turmoil::Sim;
 pub const GATEWAYS: [&str; 2] = ["gateway1", "gateway2"];
 pub const LAB: &str = "lab";
 const ORDERS_PORT: u16 = 2575;
-/// The gateways' listener for the laboratory's own messages.
+/// The port on which the gateways listen for replies that the laboratory sends over its own connections.
 const RESULTS_PORT: u16 = 2576;
-/// A second laboratory, to which wards may move, and an archive.
+/// The port of a second laboratory, to which wards may move. `ARCHIVE_PORT` is that of an archive.
 const SECOND_PORT: u16 = 2577;
 const ARCHIVE_PORT: u16 = 2578;
 const WARDS: usize = 4;
@@ -42,10 +43,10 @@ const HOLDS: &str = "holds confirmed";
 const CANCELS: &str = "ignored orders canceled";
 const OUTAGES: &str = "outages reported as 207";
 
-/// Events that a sweep must have seen to mean anything.
+/// The counters that must be nonzero after a full sweep of the gateway scenario.
 pub(crate) const COVERAGE: &[&str] = &[REPEATS, LATE_REJECTIONS, HOLDS, CANCELS, OUTAGES];
 
-/// A ward's index, and its count of its orders.
+/// Identifies a lab order by the ward's index and the ward's running order number.
 type Order = (usize, u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,17 +62,18 @@ pub struct Hospital {
     pub plan: HospitalPlan,
     pub lab: Lab,
     pub phase: Cell<Phase>,
-    /// Each has a gateway stop in good order, and start again.
+    /// One signal per gateway, which makes that gateway shut down gracefully and restart.
     pub restarts: [Notify; 2],
     hosts: Vec<String>,
     nodes: Vec<String>,
     notes: Notes,
     rng: RefCell<StdRng>,
     acknowledged: RefCell<BTreeSet<Order>>,
-    /// How often each gateway has started, and that count for each order that asked for no reply.
+    /// The number of times that each gateway has started.
     starts: [Cell<u32>; 2],
-    /// The gateways' configuration has the plan's change.
+    /// Whether the gateways' configuration includes the plan's `change`.
     is_changed: Cell<bool>,
+    /// For each lab order that asked for no reply, the start count of the gateway to which the order was sent.
     unasked: RefCell<BTreeMap<Order, u32>>,
     are_wards_done: Cell<bool>,
 }

@@ -1,4 +1,4 @@
-//! Components of a simulated node: the product's own, with observers, crash points and planted bugs in between.
+//! The components of a simulated node: the production ones, wrapped with checks, crash points and planted bugs.
 
 use crate::bugs::{self, Bug};
 use crate::checker::{Voters, Watch};
@@ -25,18 +25,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Delay after which a late proposal is appended: most of the time that is in a later run.
+/// The delay before a late proposal is appended. By then the proposer has usually started a new run.
 const LATE: Duration = Duration::from_millis(150);
-/// Delay before a refusal is reported: everything proposed meanwhile is in the log.
+/// The delay before an injected refusal is reported, which is long enough for later proposals to reach the log first.
 const REFUSED: Duration = Duration::from_millis(60);
 
-/// Environment of one start of a node.
+/// Wraps the log, the leader loops and consensus with instrumentation, for one boot of a node.
 pub struct Instrumented {
     /// The node's machine.
     pub host: Arc<SimHost>,
-    /// Number of this start.
+    /// The number of this boot of the node.
     pub boot: u64,
-    /// Observer of all nodes of the run.
+    /// The checker that observes all nodes of the cluster.
     pub watch: Watch,
 }
 
@@ -79,15 +79,15 @@ impl Components for Instrumented {
     }
 }
 
-/// The log, with observers.
+/// The Raft log, wrapped with reports to the checker, crash points and planted bugs.
 pub struct WatchedLog {
     log: RaftLog,
     host: Arc<SimHost>,
     watch: Watch,
-    /// The last vote, if a bug keeps it from the disk.
+    /// The last saved vote. With `Bug::VoteForgotten`, every vote after the first is kept only here.
     vote: Option<Vote>,
     boot: u64,
-    /// The watch has seen the initial contents of the log.
+    /// Whether the log's initial contents have been reported to the checker.
     seen: bool,
 }
 
@@ -96,8 +96,8 @@ fn dead() -> io::Error {
 }
 
 impl WatchedLog {
-    /// Fails once a trap has taken the node down: its tasks still run until the end of the tick, but their effects must
-    /// not be seen.
+    /// Returns an error once a trap has crashed the node. The node's tasks keep running until the end of the tick, but
+    /// must have no visible effect.
     fn alive(&self) -> io::Result<()> {
         if self.host.is_dead(self.boot) {
             Err(dead())
@@ -114,7 +114,7 @@ impl WatchedLog {
         }
     }
 
-    /// Planted bug: writes other bytes on one node than on the others.
+    /// Implements `Bug::EntryChanged`: alters every 50th entry on node 2.
     fn changed(&self, mut entry: Entry) -> Entry {
         let index = entry.log_id.index;
         if let EntryPayload::Normal(data) = &mut entry.payload
@@ -151,7 +151,7 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        // A vote takes two syncs, of which the disk's delay covers one.
+        // Saving a vote takes two syncs. The simulated disk's delay accounts for one, so sleep for the other.
         if !self.host.sync_time().is_zero() {
             tokio::time::sleep(self.host.sync_time()).await;
         }
@@ -248,13 +248,13 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
     }
 }
 
-/// The leader's loops, with observers.
+/// The leader loops, wrapped with reports to the checker, crash points and planted bugs.
 pub struct WatchedLoops {
     loops: Loops,
     host: Arc<SimHost>,
     watch: Watch,
     boot: u64,
-    /// State shown to a leader that a bug keeps from seeing the real one.
+    /// An empty state, which `Bug::EffectsNotRebuilt` shows to a new leader instead of the real one.
     nothing: State,
 }
 
@@ -335,14 +335,14 @@ impl Observer for WatchedLoops {
     }
 }
 
-/// Applies `change` to an entry's bytes.
+/// Decodes a log entry, applies `change`, and encodes the entry again.
 fn rewritten(data: &Bytes, change: impl FnOnce(&mut ordo_core::Entry)) -> Bytes {
     let mut entry = ordo_wire::entry::decode(data.clone()).expect("a node decodes what it encoded");
     change(&mut entry);
     ordo_wire::entry::encode(&entry)
 }
 
-/// Planted bug: makes leases so long that nobody sees their end.
+/// Implements `Bug::LeasesNeverEnd`: gives the stages of each new interface a lease that outlasts the run.
 fn leases_for_ever(entry: &mut ordo_core::Entry) {
     for command in &mut entry.commands {
         let command = match command {
@@ -357,7 +357,8 @@ fn leases_for_ever(entry: &mut ordo_core::Entry) {
     }
 }
 
-/// Returns true if a subscription follows the offer of a destination that had deliveries, and has no holder now.
+/// Returns true if the subscription responds to a prefix offer for a destination that has had deliveries and has no
+/// grant holder now, as after an idle period.
 fn follows_idleness(view: View<'_>, event: &SubscribeEvent) -> bool {
     let interface = view.state.interface_named(&event.interface);
     let destination =
@@ -366,7 +367,7 @@ fn follows_idleness(view: View<'_>, event: &SubscribeEvent) -> bool {
         && destination.is_some_and(|it| it.holder.is_none() && it.checkpoint.0 > 0)
 }
 
-/// Planted bug: tells a consumer of a grant that is not even proposed.
+/// Implements `Bug::GrantBeforeApplied`: tells a consumer of a grant that has not even been proposed.
 fn grant_at_once(view: View<'_>, event: &SubscribeEvent) -> Option<()> {
     let interface = view.state.interface_named(&event.interface)?;
     let number = interface.config.destination_number(&event.destination)?;
@@ -385,10 +386,10 @@ fn grant_at_once(view: View<'_>, event: &SubscribeEvent) -> Option<()> {
     event.push.send(granted).ok()
 }
 
-/// Consensus, with observers.
+/// Consensus, wrapped with proposal faults, a crash point, planted bugs and counting of commands.
 pub struct WatchedConsensus {
     consensus: Arc<RaftConsensus>,
-    /// The same consensus, for proposals that are waited for.
+    /// A second handle to the same consensus, because waiting in `changed` needs mutable access.
     waited: RaftConsensus,
     host: Arc<SimHost>,
 }

@@ -1,4 +1,5 @@
-//! A client that keeps its own record of which messages were acknowledged, and which it has received.
+//! The ledger client, which keeps its own record of the messages that were acknowledged and of those that were
+//! received.
 
 use crate::bugs::{self, Bug};
 use crate::canary::NAME;
@@ -18,7 +19,8 @@ use turmoil::Sim;
 const PAYLOAD_BYTES: usize = 600;
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// The client's record, which outlives its restarts, and what it is to do.
+/// State shared between the ledger client and the scenario: the client's record, which survives restarts, and its
+/// settings.
 #[derive(Default)]
 pub struct Ledger {
     hosts: Vec<String>,
@@ -26,9 +28,9 @@ pub struct Ledger {
     pub acknowledged: RefCell<BTreeSet<u64>>,
     received: RefCell<BTreeSet<u64>>,
     pub is_paused: Cell<bool>,
-    /// Takes effect when the client starts.
+    /// Whether the client also consumes messages. Read each time the client starts.
     pub receives: Cell<bool>,
-    /// Likewise. With it, the client also runs the producers of [`replayer`].
+    /// Whether the client also runs the producers of [`replayer`]. Read each time the client starts.
     pub replays: Cell<bool>,
     pub replayed_passes: Cell<u64>,
 }
@@ -39,13 +41,13 @@ impl Clients for Rc<Ledger> {
     }
 }
 
-/// The beginning of a message's payload.
+/// Returns the text with which the payload of message `number` begins.
 pub fn label(number: u64) -> String {
     format!("order {number} ")
 }
 
 impl Ledger {
-    /// Starts the client, which sends a message at each `pace`.
+    /// Starts the ledger client, which sends one message per `pace`.
     pub fn begin(
         sim: &mut Sim<'_>,
         nodes: Vec<String>,
@@ -63,7 +65,7 @@ impl Ledger {
             let nodes = nodes.clone();
             let notes = notes.clone();
             async move {
-                // The seed also gives the message ids, which must differ between starts.
+                // The client derives message ids from the seed, so vary the seed between restarts.
                 let cluster = network::cluster(&nodes, seed ^ ledger.sent.get(), None);
                 prepare(&cluster, NAME).await;
                 if ledger.replays.get() {
@@ -81,7 +83,7 @@ impl Ledger {
         ledger
     }
 
-    /// The messages that were acknowledged and have not arrived.
+    /// Returns the numbers of the messages that were acknowledged but have not been received.
     pub fn missing(&self) -> BTreeSet<u64> {
         &*self.acknowledged.borrow() - &*self.received.borrow()
     }
@@ -125,7 +127,7 @@ impl Ledger {
     }
 }
 
-/// Creates the interface, or ends its restore holds.
+/// Creates the interface if it does not exist, and ends any restore holds on it.
 async fn prepare(cluster: &Cluster, name: &str) {
     let admin = cluster.admin();
     let release = ReleaseInterfacesRequest {
@@ -139,7 +141,7 @@ async fn prepare(cluster: &Cluster, name: &str) {
         config.dedup_messages = ordo_core::limits::DEDUP_MESSAGES_DEFAULT - 1;
     }
     while admin.release_interfaces(release.clone()).await.is_err() {
-        // The next release shows whether it exists.
+        // Ignore errors: the next release shows whether the interface exists.
         let _ = admin.create_interface(name, config.clone()).await;
         sleep(AGAIN).await;
     }

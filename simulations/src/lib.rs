@@ -1,4 +1,5 @@
-//! The real node, client and storage code on a simulated network, clock and disk, broken on purpose.
+//! Deterministic simulations that run the real node, client and storage code on a simulated network, clock and disk,
+//! with injected faults.
 //!
 //! Everything in a run comes from one seed; see `docs/internals/testing.md` for the fault model and the checks.
 

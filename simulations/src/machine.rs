@@ -1,4 +1,4 @@
-//! A machine that serves one cluster after another, and runs restores and recoveries.
+//! A simulated machine that can serve successive clusters, and run restores and recoveries in between.
 
 use crate::checker::Watch;
 use crate::node::{self, NodeSetup};
@@ -15,16 +15,16 @@ use std::sync::Arc;
 use turmoil::Sim;
 use uuid::Uuid;
 
-/// A command that runs while the node is stopped.
+/// An operator's command that runs while the node is stopped.
 #[derive(Clone, Copy, Debug)]
 pub enum Offline {
-    /// `ordo restore`, from this cluster's backups.
+    /// `ordo restore`, from the backups of the cluster with this id and up to the given point.
     Restore(Uuid, Until),
-    /// `ordo cluster recover`.
+    /// `ordo cluster recover`, which creates a new cluster from this node's data.
     Recover,
 }
 
-/// Decides what a host runs at its next start. Cheap to clone.
+/// A handle that controls what a host runs at its next boot: the node or an offline command. Cheap to clone.
 #[derive(Clone)]
 pub struct Machine(Rc<RefCell<Software>>);
 
@@ -52,27 +52,27 @@ impl Machine {
         this
     }
 
-    /// Makes it a node of the cluster that `watch` observes.
+    /// Makes the host's node report to the checker `watch` from the next boot on.
     pub fn assign(&self, watch: &Watch) {
         self.0.borrow_mut().watch = watch.clone();
     }
 
-    /// Configures it with the id of another machine's node.
+    /// Overrides the node id, so that the host runs with the id of another machine's node.
     pub fn set_node_id(&self, node_id: u64) {
         self.0.borrow_mut().setup.node_id = Some(node_id);
     }
 
-    /// Makes the next start run `command` instead of the node.
+    /// Makes the next boot run `command` instead of the node.
     pub fn schedule(&self, command: Offline) {
         self.0.borrow_mut().command = Some(command);
     }
 
-    /// Returns true if the command has ended.
+    /// Returns true if the scheduled offline command has finished.
     pub fn has_result(&self) -> bool {
         self.0.borrow().result.is_some()
     }
 
-    /// The command's result, once.
+    /// Takes the result of the offline command, if it has finished.
     pub fn take_result(&self) -> Option<anyhow::Result<LossReport>> {
         self.0.borrow_mut().result.take()
     }

@@ -21,23 +21,24 @@ pub const PUBLIC: u16 = 7400;
 pub const PEER: u16 = 7401;
 /// Port for health and metrics.
 pub const HTTP: u16 = 7402;
-/// Largest write that passes a link which loses large packets.
+/// The size of the largest write that still gets through a link that loses large packets.
 const SMALL_PACKET_BYTES: usize = 1_400;
 const RETRANSMIT: Duration = Duration::from_millis(500);
-/// Most bytes of one connection that pass a narrow link before those of another.
+/// The maximum number of bytes that one connection sends over a bandwidth-limited link before other connections get a
+/// turn.
 const BURST_BYTES: usize = 8 << 10;
 
-/// A node's end of a connection. Once a trap has taken the node down nothing leaves it any more, though its tasks run
-/// on until the end of the tick.
+/// A node's end of a connection, with injected link faults. Once a trap has crashed the node, nothing more is sent,
+/// although the node's tasks keep running until the end of the tick.
 struct NodeStream {
     stream: TcpStream,
     host: Arc<SimHost>,
     boot: u64,
     /// Name of the host at the other end.
     remote: String,
-    /// Pause before a lost packet is sent again. Everything behind it waits.
+    /// The timer until a lost packet is retransmitted. All later data waits behind that packet.
     retransmit: Option<Pin<Box<Sleep>>>,
-    /// Time until the next bytes have passed a narrow link.
+    /// The timer until the next burst of bytes has crossed a bandwidth-limited link.
     transmit: Option<Pin<Box<Sleep>>>,
 }
 
@@ -108,9 +109,9 @@ impl AsyncWrite for NodeStream {
 
 /// Opens connections from `host` to other nodes.
 pub struct SimDial {
-    /// Machine that connects.
+    /// The machine that opens the connections.
     pub host: Arc<SimHost>,
-    /// Number of its start.
+    /// The number of the node's current boot.
     pub boot: u64,
 }
 
@@ -150,12 +151,13 @@ pub async fn listen(host: Arc<SimHost>, boot: u64, port: u16) -> io::Result<List
     })
 }
 
-/// Connects from the current host.
+/// Returns a connector that opens client connections from the current simulated host.
 pub fn connector() -> impl Connect {
     connector_of(None)
 }
 
-/// Connects from the current host; all but `bytes` bytes of unread data wait at the node.
+/// Returns a connector with an HTTP/2 stream window of `bytes`, so that any further unread data stays queued at the
+/// node.
 pub fn narrow_connector(bytes: u32) -> impl Connect {
     connector_of(Some(bytes))
 }
@@ -179,7 +181,7 @@ fn connector_of(window: Option<u32>) -> impl Connect {
 /// Creates a client of the cluster for the current host.
 ///
 /// # Panics
-/// Never: the addresses are host names of ours.
+/// If `nodes` is empty.
 #[must_use]
 pub fn cluster(nodes: &[String], seed: u64, token: Option<Secret>) -> Cluster {
     let credentials = token.map(|token| Credentials::new().token(token));
@@ -187,7 +189,7 @@ pub fn cluster(nodes: &[String], seed: u64, token: Option<Secret>) -> Cluster {
         .addresses(nodes.iter().cloned())
         .connector(connector())
         .credentials(credentials.unwrap_or_default())
-        // Clients' machines are never suspended here, and a real clock would make runs differ.
+        // Client machines are never suspended in simulations, and a real clock would break determinism.
         .clock(BootClock::new(|| Duration::ZERO))
         .seed(seed);
     cluster.build().expect("there is at least one address")

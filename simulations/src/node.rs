@@ -1,4 +1,4 @@
-//! A node on its host: started by the product's own code, on the simulated machine.
+//! Starts a node on a simulated machine, using the production startup code.
 
 use crate::checker::Watch;
 use crate::disk::SimDisk;
@@ -17,33 +17,34 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Size of a segment: small, so that segments are rolled and reused within a run.
+/// The size of a log segment. It is small, so that segments are rolled and reused within a run.
 const SEGMENT_BYTES: u64 = 64 << 10;
-/// Pause between checks of the node's quorum.
+/// The interval at which the node's quorum and readiness are polled.
 const LOOK: Duration = Duration::from_millis(50);
-/// Part of the log kept in memory: small, so that the log is read back.
+/// The size of the log tail that is cached in memory. It is small, so that entries are also read back from disk.
 const TAIL_BYTES: usize = 16 << 10;
 
-/// A cluster id as version 0.1.0 draws them. A cluster that has it begins at feature level 2.
+/// A cluster id in the format that version 0.1.0 generated. A cluster with such an id begins at feature level 2.
 const EARLIER_CLUSTER: uuid::Uuid = uuid::uuid!("6f72646f-0000-4000-8000-000000000002");
 
-/// What a scenario decides about one start of a node.
+/// The scenario's settings for one boot of a node.
 #[derive(Clone, Default)]
 pub struct NodeSetup {
-    /// The cluster that it initializes begins at feature level 2.
+    /// Whether the cluster that this node initializes begins at feature level 2, like one created by version 0.1.0.
     pub founds_earlier: bool,
-    /// It does not check the whole state after every apply batch, which is slow with many messages.
+    /// Whether to skip checking all invariants after every apply batch, which is slow with many messages.
     pub skips_invariants: bool,
-    /// Its node id, if that is not the machine's number.
+    /// The node id, or `None` to use the machine's number.
     pub node_id: Option<u64>,
-    /// Its `[access]` section.
+    /// The `[access]` section of the node's configuration.
     pub access: AccessConfig,
-    /// Its `[backup]` section, and the repository that replaces the configured one.
+    /// The `[backup]` section of the node's configuration, and the simulated repository that replaces the configured
+    /// one.
     pub backup: Option<(BackupConfig, Repository)>,
 }
 
 impl NodeSetup {
-    /// Begins the next start of the node of `host`.
+    /// Begins the next boot of the node on `host`, with these settings applied to its configuration.
     pub fn boot(&self, host: &SimHost) -> Boot {
         let mut boot = host.boot();
         boot.config.node_id = self.node_id.unwrap_or(host.id);
@@ -52,7 +53,7 @@ impl NodeSetup {
         boot
     }
 
-    /// The machine as one start sees it, without ports to listen on.
+    /// Returns the simulated network, clocks, randomness and storage for one boot. The result has no listeners.
     pub fn seams(&self, host: &Arc<SimHost>, boot: &Boot) -> Seams {
         let clock = Arc::clone(host);
         let machine = Arc::clone(host);
@@ -65,7 +66,8 @@ impl NodeSetup {
             boot: BootClock::new(move || machine.suspended()),
             seed: Some(boot.seed),
             check_invariants: !self.skips_invariants,
-            // The hashes travel with the polls of memory and disk.
+            // State hashes are exchanged through the polls of memory and disk usage, so comparing replicas needs a
+            // dummy measurement.
             resources: (boot.config.raft.compare_interval_ms > 0)
                 .then(|| Arc::new(|| (None, None)) as _),
             storage: Some(storage(host, boot)),
@@ -97,17 +99,18 @@ fn storage(host: &Arc<SimHost>, boot: &Boot) -> SimulatedStorage {
     }
 }
 
-/// Runs the node of `host` until it stops by itself; then waits for the crash that ends its host's software.
+/// Runs the node on `host` until it stops by itself, and then waits for the simulation to crash the host.
 pub async fn run(host: Arc<SimHost>, watch: Watch, setup: NodeSetup) -> turmoil::Result {
     let boot = setup.boot(&host);
     let seed = boot.seed;
-    // All random choices of consensus come from the seed.
+    // Seed the runtime, so that Raft's random choices, such as election timeouts, are deterministic.
     let why = OrdoRuntime::seeded(seed, live(Arc::clone(&host), watch, boot, setup)).await;
     host.stopped(why);
     pending().await
 }
 
-/// Runs the node; returns the reason why it stopped.
+/// Starts and runs the node, and returns the reason why it stopped. Records a violation if no injected fault explains
+/// the stop.
 async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) -> String {
     let number = boot.number;
     let is_excused = |error: &ServeError| {
@@ -117,7 +120,8 @@ async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) ->
     let node = match start(&host, watch.clone(), boot, &setup).await {
         Ok(node) => node,
         Err(error) => {
-            // Nothing that a run does to a disk counts as damage: a node that comes back must start.
+            // No injected fault corrupts a disk, so a restarting node must start unless a current fault explains the
+            // error.
             if !is_excused(&error) {
                 host.notes.violation(
                     "a_node_comes_back",
@@ -147,7 +151,7 @@ async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) ->
     error.to_string()
 }
 
-/// Checks regularly, on the node's own host, whether a quorum acknowledges it.
+/// Polls the node's quorum and readiness forever. Must run on the node's own host.
 async fn watch_quorum(host: &SimHost) {
     loop {
         host.look_at_quorum();

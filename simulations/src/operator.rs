@@ -1,4 +1,4 @@
-//! The operator's host: does what an operator would do with `ordo cluster …`.
+//! The simulated operator, who does the equivalent of the `ordo cluster …` commands from a separate host.
 
 use crate::network::{self, PEER, PUBLIC};
 use crate::run::Notes;
@@ -10,42 +10,42 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep};
 
-/// Time after which the operator gives up a job.
+/// The time after which the operator gives up on a job.
 const PATIENCE: Duration = Duration::from_secs(12);
-/// Time limit for one of its calls.
+/// The timeout of each of the operator's calls.
 const CALL_WITHIN: Duration = Duration::from_secs(2);
-/// Pause before it tries again.
+/// The pause before the operator retries a call.
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// A job for the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// Form the cluster, on node 1.
+    /// Initialize the cluster on node 1.
     Init,
-    /// Hand leadership to another node.
+    /// Transfer leadership to another node.
     Transfer,
     /// Add a node as a learner, and make it a voter.
     Join(u64),
-    /// Add a node that does not vote.
+    /// Add a node as a learner.
     Learn(u64),
     /// Remove a node.
     Remove(u64),
-    /// Remove a node that lost its disk, and add it again.
+    /// Replace a member that lost its disk with the now empty node, and make that node a voter again.
     Rejoin(u64),
-    /// Ask once for a change of a node, whether or not it makes sense.
+    /// Request a membership change for a node once, whether or not the change makes sense.
     Ask(Change, u64),
-    /// Ask once to replace a node by the one on another machine, which has the same id.
+    /// Request once that the member `node_id` be replaced by the node with the same id on another machine.
     ReplaceBy { node_id: u64, machine: u64 },
     /// Run `ordo status --check` for the canary's interface.
     Status,
 }
 
-/// A change of the membership.
+/// A membership change that the operator can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Add or replace a node.
     Add,
-    /// The same, and make it a voter.
+    /// Add or replace a node, and then make it a voter.
     Promote,
     /// Remove a node.
     Remove,
@@ -56,7 +56,7 @@ impl Change {
     pub(crate) const REFUSED: &str = "membership changes refused";
 }
 
-/// Sends jobs to the operator, who does them one at a time.
+/// A handle that queues jobs for the simulated operator, who does them one at a time.
 #[derive(Clone)]
 pub struct Operator {
     jobs: UnboundedSender<Job>,
@@ -73,7 +73,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Creates an operator who knows the names of `nodes`.
+    /// Creates an operator who knows the host names in `nodes`.
     #[must_use]
     pub fn new(nodes: &[String], seed: u64, token: Option<Secret>, notes: Notes) -> Self {
         let (jobs, queue) = unbounded_channel();
@@ -95,17 +95,17 @@ impl Operator {
     /// Gives the operator a job.
     pub fn send(&self, job: Job) {
         self.idle.store(false, Ordering::Release);
-        // The operator's host never crashes.
+        // The send cannot fail, because the operator's host never crashes.
         let _ = self.jobs.send(job);
     }
 
-    /// Returns true if all jobs are done, including those given up at first.
+    /// Returns true if the operator is idle and no abandoned job is waiting for a retry.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.is_idle() && self.left.lock().expect("no panic holds it").is_empty()
     }
 
-    /// Resumes the jobs that were given up while everything failed.
+    /// Queues again the jobs that the operator abandoned during the faults.
     pub fn try_again(&self) {
         let left = std::mem::take(&mut *self.left.lock().expect("no panic holds it"));
         for job in left {
@@ -125,19 +125,19 @@ impl Operator {
         self.idle.load(Ordering::Acquire)
     }
 
-    /// Returns true if the last [`Job::Status`] said OK.
+    /// Returns true if the last [`Job::Status`] reported OK.
     #[must_use]
     pub fn saw_ok(&self) -> bool {
         self.saw_ok.load(Ordering::Acquire)
     }
 
-    /// Returns true if it was critical because the nodes have two histories.
+    /// Returns true if the last `Job::Status` was critical because the nodes have two conflicting histories.
     #[must_use]
     pub fn saw_two_histories(&self) -> bool {
         self.saw_two_histories.load(Ordering::Acquire)
     }
 
-    /// Runs the operator on its host.
+    /// Executes queued jobs. Must run on the operator's host.
     pub async fn run(self) -> turmoil::Result {
         let queue = self.queue.lock().expect("no panic holds it").take();
         let mut queue = queue.expect("the operator's host never crashes");
@@ -171,7 +171,7 @@ impl Operator {
         let until = Instant::now() + PATIENCE;
         match job {
             Job::Init => {
-                // Nothing else can happen before there is a cluster.
+                // Retry without a time limit, because nothing else can happen until the cluster exists.
                 while admin.init_cluster(&first).await.is_err() {
                     sleep(AGAIN).await;
                 }
@@ -212,7 +212,8 @@ impl Operator {
                 for problem in problems {
                     self.notes.line(format_args!("status: {}", problem.kind));
                 }
-                // The access actor uses tokens that expire within seconds, so that warning is true of a healthy cluster.
+                // Ignore the warning about expiring tokens. The access actor's tokens expire within seconds, so it
+                // appears in a healthy cluster too.
                 let status = status.map(|mut status| {
                     status.problems.retain(|it| it.kind != "token_expires");
                     status.severity = status.problems.first().map(|worst| worst.severity);
@@ -229,7 +230,7 @@ impl Operator {
         loop {
             match admin.remove_node(node_id).await {
                 Ok(()) => return true,
-                // An earlier try was slow, but succeeded after all.
+                // An earlier attempt timed out, but took effect after all.
                 Err(error) if short(&error).contains("not a member") => return true,
                 Err(error) => self.notes.line(format_args!("operator: {}", short(&error))),
             }
@@ -257,11 +258,11 @@ impl Operator {
             match result {
                 Ok(()) if added || !votes => return true,
                 Ok(()) => added = true,
-                // An earlier try was slow, but succeeded after all.
+                // An earlier attempt timed out, but took effect after all.
                 Err(error) if added && short(&error).contains("votes already") => return true,
                 Err(error) => {
                     self.notes.line(format_args!("operator: {}", short(&error)));
-                    // It may have been removed again by a leader that did not know of it.
+                    // A new leader that never saw the addition may have undone it. In that case, add the node again.
                     added &= !short(&error).contains("not a member");
                 }
             }

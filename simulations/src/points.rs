@@ -1,40 +1,40 @@
-//! Crash points: places in a node where a crash reveals what one at a random time almost never does.
+//! Crash points: places in a node where a crash exposes bugs that a crash at a random time almost never hits.
 
-/// A place in a node at which a trap can be set.
+/// A place in a node's code at which a trap can crash the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Point {
-    /// Entries are queued for the log, and not written.
+    /// Entries are queued for the log, but not written yet.
     Appended,
-    /// A segment was written, and not synced.
+    /// A log segment was written, but not synced yet.
     Written,
-    /// A segment was synced, and nobody was notified.
+    /// A log segment was synced, but the sync was not reported yet.
     Synced,
-    /// A vote or purge point was written, and not synced.
+    /// A vote or purge point was written, but not synced yet.
     MetaWritten,
-    /// A vote or purge point was synced, and nobody was notified.
+    /// A vote or purge point was synced, but the sync was not reported yet.
     MetaSynced,
-    /// A file was created, renamed or removed, and its directory not synced.
+    /// A file was created, renamed or removed, but the directory was not synced yet.
     FolderChanged,
-    /// Consensus was notified that a vote is safe, and its answer is on its way.
+    /// A vote is durable, and Raft is about to respond to the vote request.
     VoteSaved,
-    /// Entries are to be cut off, for those of another leader.
+    /// The log is being truncated to make room for another leader's entries.
     Truncating,
-    /// A snapshot is there, and the log is to be purged.
+    /// A snapshot exists, and the log is about to be purged.
     Purging,
-    /// A batch was applied, and its proposers not answered.
+    /// A batch was applied, but its proposals were not answered yet.
     Applied,
     /// A snapshot replaced the state.
     Installed,
-    /// An entry that changes the membership is in the log's queue.
+    /// A membership entry is queued for the log.
     MembershipAppended,
-    /// Work or deliveries were handed out.
+    /// The leader loops have just run, and may have sent assignments or deliveries.
     LoopsRan,
     /// A proposal was handed to consensus.
     Submitted,
 }
 
 impl Point {
-    /// All of them.
+    /// All crash points.
     pub const ALL: [Self; 14] = [
         Self::Appended,
         Self::Written,
@@ -52,7 +52,7 @@ impl Point {
         Self::Submitted,
     ];
 
-    /// Name in traces and counts.
+    /// Returns the name of the counter for crashes at this point.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -77,18 +77,18 @@ impl Point {
 /// Kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Down {
-    /// The process ends; what it wrote stays written.
+    /// The process is killed. Unsynced writes survive in the page cache.
     Killed,
     /// The machine loses power: any part of the unsynced writes may be gone.
     PowerLost,
 }
 
-/// A crash that waits for its moment.
+/// A pending crash, which happens when the node reaches a given crash point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trap {
-    /// Place of the crash.
+    /// The crash point at which the trap triggers.
     pub point: Point,
-    /// Number of times that the place is passed before.
+    /// The number of times that the node passes the point unharmed before the trap triggers.
     pub passes: u32,
     /// Kind of crash.
     pub down: Down,

@@ -1,5 +1,5 @@
-//! Two producers that send the same messages under derived ids, again and again from the first one, as the relays of an
-//! outbox do that never get to note their progress. Each message must keep the sequence of its number.
+//! Two producers that repeatedly replay the same messages under deterministic ids, starting from the first one, like
+//! outbox relays that never manage to record their progress. Message number n must always get sequence n.
 
 use crate::run::Notes;
 use futures_util::future::join_all;
@@ -8,13 +8,13 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The name of their interface.
+/// The name of the interface to which the replaying producers send.
 pub const INTERFACE: &str = "outbox";
-/// More than memory knows by default.
+/// The number of messages per pass, which exceeds the default number of ids that deduplication keeps in memory.
 const MESSAGES: u64 = 1_100;
 const PAUSE: Duration = Duration::from_secs(4);
 
-/// Sends and receives for ever, and counts the passes that are complete.
+/// Runs both producers and a consumer forever, and counts completed replays in `passes`.
 pub async fn run(cluster: &Cluster, passes: &Cell<u64>, notes: &Notes) {
     let relay = async || {
         loop {

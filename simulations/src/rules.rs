@@ -1,4 +1,4 @@
-//! The state machine's rules, one of which may be broken.
+//! The state machine's rules for simulations, of which a planted bug may break one.
 
 use crate::bugs::{Bug, has};
 use ordo_core::{
@@ -8,31 +8,32 @@ use ordo_core::{
 use std::cell::Cell;
 
 thread_local! {
-    /// Time of the node's clock, for a bug that reads it.
+    /// The wall time of the node that is applying entries, for planted bugs that read the clock.
     static CLOCK: Cell<u64> = const { Cell::new(0) };
-    /// Number of answers under an epoch that had ended.
+    /// The number of answers that carried a stale epoch.
     static FENCED: Cell<u64> = const { Cell::new(0) };
-    /// Steps of long work that an entry and a command may take in this run, if not as many as in production.
+    /// This run's work budgets, as (steps per entry, steps per command), or `None` for the production budgets.
     static STEPS: Cell<Option<(u64, u64)>> = const { Cell::new(None) };
 }
 
-/// Lowers the steps of an entry and of a command on all nodes, so that small runs leave work for later entries.
+/// Sets the work budgets of all nodes to (steps per entry, steps per command). Low budgets make even small runs carry
+/// work over to later entries.
 pub fn limit_steps(steps: Option<(u64, u64)>) {
     STEPS.set(steps);
 }
 
-/// Sets the time of the node's clock, for a bug that reads it.
+/// Sets the wall time that is seen by planted bugs which read the clock.
 pub fn set_clock(ms: u64) {
     CLOCK.set(ms);
 }
 
-/// Number of answers in this run under an epoch that had ended, found before the proposal or by apply.
+/// Returns the number of answers in this run that carried a stale epoch, whether detected before proposing or in apply.
 #[must_use]
 pub fn fenced() -> u64 {
     FENCED.get()
 }
 
-/// The rules, with the process's bug if it is in one of them.
+/// The production rules, altered by this process's planted bug if the bug concerns a rule.
 #[derive(Clone, Copy, Debug)]
 pub struct FaultyRules;
 
@@ -159,7 +160,7 @@ impl Rules for FaultyRules {
     }
 
     fn is_over(&self, until_ms: u64, time_ms: u64) -> bool {
-        // Nodes apply the same entry at different times, so that they disagree.
+        // Nodes apply the same entry at different times, so the clock's parity makes them disagree.
         let misses = has(Bug::HoldEndsOnOneReplica) && CLOCK.get().is_multiple_of(2);
         !misses && Production.is_over(until_ms, time_ms)
     }
@@ -254,7 +255,7 @@ impl Rules for FaultyRules {
     }
 
     fn watch_goes_on_from(&self, cursor: u64, behind: u64) -> u64 {
-        // One that begins with everything that is kept is sent all of it.
+        // Spare a new watch (cursor 0), so that only a resumed watch shows the bug.
         if has(Bug::WatchSkipsAhead) && cursor > 0 {
             behind.max(cursor)
         } else {
@@ -271,7 +272,7 @@ impl Rules for FaultyRules {
     }
 
     fn archive_goes_on_from(&self, archive_next: u64, committed: u64) -> u64 {
-        // The first leader begins correctly, so that only a leader change shows the bug.
+        // Spare the first leader, so that only a leader change exposes the bug.
         if has(Bug::ArchiveSkipsAhead) && archive_next > 0 {
             archive_next.max(committed)
         } else {

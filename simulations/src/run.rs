@@ -1,38 +1,38 @@
-//! Notes of one run: its trace, its counts and the violations found.
+//! The record of one simulation run: the trace, event counters and violations.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::Xxh3;
 
-/// A broken guarantee.
+/// A violation of a guarantee, found by a check.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Violation {
     /// Name of the check.
     pub check: String,
-    /// Observation that shows it.
+    /// A description of the observation that violates the check.
     pub what: String,
     /// Time since the start, in simulated milliseconds.
     pub at_ms: u64,
 }
 
-/// Notes of a run. Cheap to clone; clones write to the same notes.
+/// Collects the trace, event counters and violations of a run. Cheap to clone; all clones share the same data.
 #[derive(Clone)]
 pub struct Notes(Arc<Mutex<Inner>>);
 
 struct Inner {
     now_us: u64,
     lines: Vec<String>,
-    /// Hash of every line, including those that were not kept.
+    /// The hash of the whole trace, including lines that were dropped from `lines`.
     hasher: Xxh3,
     counts: BTreeMap<&'static str, u64>,
     violations: Vec<Violation>,
     echo: bool,
 }
 
-/// Most lines kept for the report of a failure; `--trace` prints all as they come.
+/// The number of recent trace lines that are kept for a failure report. `--trace` prints every line as it is added.
 const LINES_KEPT: usize = 4_000;
-/// Most violations kept: the first one matters.
+/// The maximum number of violations kept. Usually only the first one matters.
 const VIOLATIONS_KEPT: usize = 20;
 
 impl fmt::Debug for Notes {
@@ -42,7 +42,7 @@ impl fmt::Debug for Notes {
 }
 
 impl Notes {
-    /// Creates empty notes; `echo` prints every line as it comes.
+    /// Creates an empty record. With `echo`, every trace line is also printed as it is added.
     #[must_use]
     pub fn new(echo: bool) -> Self {
         Self(Arc::new(Mutex::new(Inner {
@@ -56,16 +56,16 @@ impl Notes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Nothing in there can be left half changed by a panic.
+        // Ignore poisoning: a panic cannot leave this data inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the time for the next lines, in simulated microseconds.
+    /// Sets the current simulated time in microseconds, which stamps the following trace lines.
     pub fn set_now(&self, us: u64) {
         self.lock().now_us = us;
     }
 
-    /// Time since the start, in simulated microseconds.
+    /// Returns the simulated time since the start of the run, in microseconds.
     #[must_use]
     pub fn now_us(&self) -> u64 {
         self.lock().now_us
@@ -90,12 +90,12 @@ impl Notes {
         inner.lines.push(line);
     }
 
-    /// Counts an event.
+    /// Increments the event counter named `what`.
     pub fn count(&self, what: &'static str) {
         *self.lock().counts.entry(what).or_default() += 1;
     }
 
-    /// Records a broken guarantee.
+    /// Records a violation of the named check.
     pub fn violation(&self, check: &str, what: impl fmt::Display) {
         self.line(format_args!("VIOLATION {check}: {what}"));
         let mut inner = self.lock();
@@ -109,19 +109,19 @@ impl Notes {
         }
     }
 
-    /// Returns true if a guarantee was already broken.
+    /// Returns true if any violation has been recorded.
     #[must_use]
     pub fn is_broken(&self) -> bool {
         !self.lock().violations.is_empty()
     }
 
-    /// Broken guarantees so far.
+    /// Returns the violations so far.
     #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
         self.lock().violations.clone()
     }
 
-    /// Counts so far.
+    /// Returns the event counters by name.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<String, u64> {
         let inner = self.lock();
@@ -129,13 +129,13 @@ impl Notes {
         counts.map(|(what, n)| ((*what).to_owned(), *n)).collect()
     }
 
-    /// Hash of the whole trace.
+    /// Returns the hash of the whole trace, which identifies the run for determinism checks.
     #[must_use]
     pub fn trace_hash(&self) -> u128 {
         self.lock().hasher.digest128()
     }
 
-    /// The last `count` lines.
+    /// Returns the last `count` lines of the trace.
     #[must_use]
     pub fn last_lines(&self, count: usize) -> Vec<String> {
         let inner = self.lock();

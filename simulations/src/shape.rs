@@ -8,7 +8,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
 
-/// Time after which everything that workers need is available.
+/// The simulated time at which the outages of the workers' dependencies end.
 const OUTAGES_UNTIL: Duration = Duration::from_secs(40);
 
 /// The interfaces and clients of a run.
@@ -16,46 +16,47 @@ const OUTAGES_UNTIL: Duration = Duration::from_secs(40);
 pub struct Shape {
     /// Names and configurations of the interfaces.
     pub interfaces: Vec<(String, InterfaceConfig)>,
-    /// The cluster begins at feature level 2, and an operator raises the level from this time on.
+    /// If set, the cluster begins at feature level 2, and an operator raises the level after this time.
     pub level_raised_after: Option<Duration>,
-    /// Steps of long work that an entry and a command may take, if far fewer than in production.
+    /// Reduced work budgets, as (steps per entry, steps per command), or `None` for the production budgets.
     pub steps: Option<(u64, u64)>,
-    /// Lease of all stages.
+    /// The lease duration of all stages.
     pub lease: Duration,
-    /// Producers send as fast as they can, into small windows.
+    /// Whether producers send as fast as they can, into small windows.
     pub rush: bool,
-    /// Messages in one producer's life.
+    /// The number of messages that a producer sends per process lifetime.
     pub messages: u64,
     /// Number of producers.
     pub producers: u32,
     /// Number of workers.
     pub workers: u32,
-    /// Number of consumers: the second waits in line.
+    /// The number of consumers. A second consumer is a standby.
     pub consumers: u32,
-    /// Prefix of the interfaces that one additional worker serves; there may be none.
+    /// If set, one additional worker serves only the interfaces with this name prefix, which may match none.
     pub narrow: Option<String>,
-    /// One worker takes assignments and never reports.
+    /// Whether one worker takes assignments and never reports.
     pub stalled: bool,
-    /// When something that workers need is unavailable.
+    /// The periods in which a dependency of the workers is unavailable, if any.
     pub outages: Option<Outages>,
-    /// One worker and one consumer, which may be the only ones, come and go at every step.
+    /// Whether one worker and one consumer, possibly the only ones, constantly disconnect and reconnect.
     pub restless: bool,
-    /// One interface is created and deleted again and again.
+    /// Whether one interface is repeatedly created and deleted.
     pub short_lived: bool,
-    /// One producer builds orders from parts.
+    /// Whether one producer builds multipart orders.
     pub orders: bool,
-    /// Presence of a rogue producer, a rogue worker and a rogue consumer.
+    /// Whether the run has a misbehaving producer, worker and consumer, in that order.
     pub rogues: [bool; 3],
-    /// Stages are chained, and their results differ between runs.
+    /// Whether some stages are chained. Workers then mark each execution, so that consumers can tell repeated
+    /// executions apart.
     pub chains: bool,
-    /// One client sends and receives all the time, which shows whether the cluster delivers.
+    /// Whether the canary runs: a client that sends and receives continuously, to show whether the cluster delivers.
     pub canary: bool,
-    /// That client also processes its messages in a stage.
+    /// Whether the canary's interface has stages, which the canary itself serves.
     pub canary_has_stage: bool,
 }
 
 impl Shape {
-    /// Draws a run's shape, with `interfaces` interfaces if given.
+    /// Draws a run's interfaces and clients. `interfaces` overrides the number of interfaces.
     pub fn draw(rng: &mut StdRng, interfaces: Option<u32>) -> Self {
         let lease = Duration::from_millis(rng.random_range(800..4_000));
         let rush = rng.random_range(0..5) == 0;
@@ -111,8 +112,8 @@ impl Shape {
         }
     }
 
-    /// Chains three in four of the stages that can be, in two runs of five. The choice draws nothing from the run's
-    /// generator, so the other runs do not depend on it.
+    /// In two seeds out of five, chains about three quarters of the stages that can be chained. This draws nothing from
+    /// the run's random generator, so the other runs are unaffected.
     pub fn chain_stages(&mut self, seed: u64) {
         self.chains = matches!(seed % 5, 0 | 4) && self.level_raised_after.is_none();
         if !self.chains {
@@ -127,7 +128,8 @@ impl Shape {
     }
 }
 
-/// Draws an interface; with the settings of the latest feature level only if the cluster begins there.
+/// Draws an interface's configuration. Settings of the latest feature level are used only if `is_latest` says that the
+/// cluster begins at that level.
 fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> InterfaceConfig {
     let lease_ms = u32::try_from(lease.as_millis()).expect("a few seconds");
     let stages = (0..rng.random_range(0..=3)).map(|at| StageConfig {
@@ -138,12 +140,12 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> 
         lease_ms,
         backoff_ms: rng.random_range(10..200),
         backoff_ms_max: 1_000,
-        // Longer than any deliberately slow work.
+        // The limit is longer than any deliberately slow work takes.
         work_ms_max: match lease_ms % 4 {
             0 => 3 * lease_ms,
             _ => 0,
         },
-        // Longer than one deferral, and shorter than three with what is between them.
+        // The deadline allows one deferral, but not three with the time between them.
         deadline_ms: match rng.random_range(0..4) {
             0 => rng.random_range(1_000..4_000),
             _ => 0,
@@ -158,13 +160,13 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> 
     InterfaceConfig {
         stages,
         destinations,
-        // Small windows are full at times; 0 is the default.
+        // A small window fills up at times. 0 selects the default.
         window: match rng.random_range(0..3) {
             0 => rng.random_range(4..60),
             _ if rush => rng.random_range(4..30),
             _ => 0,
         },
-        // All messages of a held key come again at once, and must fit.
+        // Keep the default backlog if keys are held, because all messages of a held key re-enter at once and must fit.
         backlog: match rng.random_range(0..4) {
             0 if !hold_key => rng.random_range(20..200),
             _ => 0,
@@ -211,7 +213,8 @@ fn destination(rng: &mut StdRng, at: u32, is_latest: bool) -> DestinationConfig 
     }
 }
 
-/// Draws what a failure does to those behind it: in one of `one_in` cases they wait.
+/// Draws a failure policy. In one of `one_in` cases the policy makes later messages wait behind a failure. Otherwise
+/// returns `None` for the default.
 fn policy(rng: &mut StdRng, one_in: u32) -> Option<FailurePolicy> {
     let action = match rng.random_range(0..one_in * 4) {
         0 | 1 => FailureAction::Hold,

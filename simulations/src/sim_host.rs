@@ -1,4 +1,4 @@
-//! One node's machine: everything that survives a crash of the node, and the present faults.
+//! The simulated machine of one node: everything that survives a crash of the node, and the machine's current faults.
 
 mod image;
 
@@ -17,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Wall clock at the start of every run, in milliseconds since 1970. It is after 2025, from when incarnations count.
+/// The wall time at the start of every run, in milliseconds since 1970. It must be after 2025, the epoch of incarnation
+/// numbers.
 pub const WALL_START_MS: u64 = 1_786_400_000_000;
 
 /// Fault of a disk.
@@ -29,31 +30,31 @@ pub enum DiskFault {
     Full,
 }
 
-/// Fault of one of a leader's proposals, in addition to what Raft does to it.
+/// A fault injected into one of a leader's proposals, in addition to Raft's own failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalFault {
-    /// It is refused, and the next one is not: an expired lease has this effect.
+    /// The proposal is refused although the next one may succeed, as can happen when the leader's lease expires.
     Refused,
-    /// It is reported as lost, but appended a while later.
+    /// The proposal's outcome is reported as unknown, but the entry is appended a while later.
     Late,
 }
 
-/// Faults of a machine that no operation reports.
+/// Gray failures of a machine: slowness and packet loss for which no operation returns an error.
 #[derive(Debug, Default)]
 pub struct Degraded {
-    /// No write completes before this time.
+    /// The simulated time before which no write completes.
     pub disk_hung_until_ms: u64,
-    /// Least duration of a write.
+    /// The minimum duration of a write, in milliseconds.
     pub write_ms: u64,
-    /// Least duration of the installation of a snapshot, from the next start on.
+    /// Extra time that installing a snapshot takes, in milliseconds. Takes effect at the next boot.
     pub install_ms: u64,
-    /// Hosts at which its large packets do not arrive.
+    /// The names of the hosts to which this machine's large packets are lost.
     pub loses_large_to: Vec<String>,
-    /// Links of limited bandwidth, by the host at the other end.
+    /// The bandwidth-limited links, keyed by the name of the remote host.
     narrow: BTreeMap<String, NarrowLink>,
 }
 
-/// One direction of a link, which all of its connections share.
+/// One direction of a bandwidth-limited link, shared by all connections over that link.
 #[derive(Debug)]
 struct NarrowLink {
     bytes_per_second: u64,
@@ -61,7 +62,7 @@ struct NarrowLink {
 }
 
 impl Degraded {
-    /// Limits the bandwidth to each of these hosts.
+    /// Limits the bandwidth from this machine to each host in `to`.
     pub fn narrow_links(&mut self, to: Vec<String>, bytes_per_second: u64) {
         let link = || NarrowLink {
             bytes_per_second,
@@ -72,13 +73,13 @@ impl Degraded {
     }
 }
 
-/// One node's machine.
+/// The simulated machine of one node, with its disk, clock and faults.
 pub struct SimHost {
-    /// The node's number.
+    /// The machine's number, which is also the default node id.
     pub id: u64,
-    /// Its host name in the simulated network.
+    /// The machine's host name in the simulated network.
     pub name: String,
-    /// Notes of the run.
+    /// The run's trace, counters and violations.
     pub notes: Notes,
     directory: PathBuf,
     timing: RaftTiming,
@@ -90,29 +91,29 @@ struct State {
     rng: StdRng,
     disk: MemDisk,
     memory: MemoryState,
-    /// State with which this start of the node began, if a bug needs it.
+    /// The state store as it was at the start of this boot. Set only for `Bug::SnapshotAfterPurge`.
     memory_before: MemoryState,
     boots: u64,
     traps: Vec<Trap>,
     triggered: Option<Trap>,
     fault: Option<DiskFault>,
-    /// The disk has failed this start of the node.
+    /// Whether a disk fault has affected the current boot, which excuses the node for stopping.
     hurt: bool,
-    /// Makes some of the leader's proposals fail.
+    /// Whether faults are injected into this node's proposals.
     wrong_proposals: bool,
     /// Longest time that a group of writes takes, in milliseconds.
     disk_busy_ms_max: u64,
     degraded: Degraded,
-    /// Offset of its wall clock in milliseconds, and the parts in a thousand by which it runs fast.
+    /// The wall clock's error, as (offset in milliseconds, drift in parts per thousand).
     clock: (i64, i64),
     /// Total time for which the machine has been suspended, in milliseconds.
     suspended_ms: u64,
     running: Option<Arc<Context>>,
-    /// A quorum acknowledged it as the leader at the last check.
+    /// Whether a quorum acknowledged the node as leader at the last poll.
     has_quorum: bool,
-    /// Its readiness at that check.
+    /// Whether the node was ready at the last poll.
     is_ready: bool,
-    /// Reason why it stopped by itself.
+    /// The reason why the node stopped by itself, if it did.
     stopped: Option<String>,
 }
 
@@ -122,23 +123,23 @@ impl std::fmt::Debug for SimHost {
     }
 }
 
-/// Everything with which a start of the node begins.
+/// The disk, state and configuration with which one boot of a node begins.
 pub struct Boot {
-    /// Number of this start, from 1.
+    /// The number of this boot, starting at 1.
     pub number: u64,
     /// Seed for the node's own random choices.
     pub seed: u64,
-    /// Directory of the log.
+    /// The disk that holds the Raft log.
     pub disk: MemDisk,
-    /// Last flush of the state.
+    /// The state store as of its last flush.
     pub memory: MemoryState,
-    /// The configuration.
+    /// The node's configuration.
     pub config: Config,
-    /// Duration of the installation of a snapshot.
+    /// How long installing a snapshot takes.
     pub install_time: Duration,
 }
 
-/// Creates an empty state store, whose flushes leave something out if a bug says so.
+/// Creates an empty state store, with this process's planted bug if the bug concerns the store.
 fn empty_memory() -> MemoryState {
     type Flaw = fn(&Key) -> bool;
     let records: Flaw = |key| matches!(key, Key::Record(..));
@@ -223,11 +224,11 @@ impl SimHost {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic is reported elsewhere, and ends the run.
+        // Ignore poisoning: the panic hook reports the panic and ends the run.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins the next start of the node.
+    /// Begins the next boot of the node, and returns what the node needs to start.
     pub fn boot(&self) -> Boot {
         let mut state = self.lock();
         state.boots += 1;
@@ -237,7 +238,8 @@ impl SimHost {
         if bugs::has(Bug::SnapshotAfterPurge) {
             state.memory_before = state.memory.after_crash();
         }
-        // A used directory contains a log; the simulated log is elsewhere.
+        // The node expects log files in a data directory that has been used. The simulated log is in memory, so create
+        // a placeholder file.
         let marker = self.directory.join("log");
         if state.boots > 1 && self.directory.join("IDENTITY").exists() {
             let made = std::fs::create_dir_all(&marker)
@@ -264,15 +266,15 @@ impl SimHost {
         }
     }
 
-    /// Records that the node runs.
+    /// Records that the node has started.
     pub fn up(&self, context: Arc<Context>) {
         self.lock().running = Some(context);
     }
 
-    /// Records whether a quorum acknowledges the node as the leader. To be called on the node's host: other hosts have
-    /// another time.
+    /// Records whether the node is ready, and whether a quorum acknowledges it as leader. Must be called on the node's
+    /// host, because each simulated host has its own clock.
     pub fn look_at_quorum(&self) {
-        // The node reads this machine's clock, which takes the lock, too.
+        // Do not hold the lock here: the node reads this machine's clock, which takes the same lock.
         let running = self.running();
         let is_ready = running
             .as_ref()
@@ -282,14 +284,14 @@ impl SimHost {
         (state.has_quorum, state.is_ready) = (has_quorum, is_ready);
     }
 
-    /// Returns true if `/readyz` succeeded a moment ago.
+    /// Returns true if the node is running and was ready, as `/readyz` reports it, at the last poll.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let state = self.lock();
         state.running.is_some() && state.is_ready
     }
 
-    /// Returns true if a quorum acknowledged it as the leader a moment ago.
+    /// Returns true if the node is running and a quorum acknowledged it as leader at the last poll.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         let state = self.lock();
@@ -298,7 +300,7 @@ impl SimHost {
 
     /// Records that the node stopped by itself.
     pub fn stopped(&self, why: String) {
-        // The directory has another name in each run, and a trace must repeat.
+        // Remove the temporary directory's path, which differs between runs, to keep the trace deterministic.
         let why = why.replace(&self.directory.display().to_string(), &self.name);
         self.notes
             .line(format_args!("{} stopped: {why}", self.name));
@@ -307,35 +309,35 @@ impl SimHost {
         state.stopped = Some(why);
     }
 
-    /// Reason why the node stopped by itself, if it did.
+    /// Returns the reason why the node stopped by itself, if it did.
     #[must_use]
     pub fn why_stopped(&self) -> Option<String> {
         self.lock().stopped.clone()
     }
 
-    /// State that the running node shares with its services.
+    /// Returns the running node's shared context, or `None` if the node is not running.
     #[must_use]
     pub fn running(&self) -> Option<Arc<Context>> {
         self.lock().running.clone()
     }
 
-    /// The map behind the state store, which survives a crash; for a store in use it contains the digest.
+    /// Returns the in-memory state store, which holds the flushed rows and the digest of the open store.
     #[must_use]
     pub fn memory(&self) -> MemoryState {
         self.lock().memory.clone()
     }
 
-    /// The last entry of the stopped node, by which `ordo cluster survey` compares it with others.
+    /// Returns the last log id of the stopped node, which `ordo cluster survey` uses to compare nodes.
     ///
     /// # Errors
-    /// If its log or state is damaged.
+    /// If the node's log or state is damaged.
     pub fn survey(&self) -> std::io::Result<Option<LogId>> {
         let state = self.lock();
         let storage = StoppedStorage::open_with(&state.disk, &state.memory, &self.directory)?;
         Ok(storage.last_log_id())
     }
 
-    /// Takes the machine down, unless a trap did so before, and settles what is on its disk.
+    /// Crashes the machine and determines which writes survive, unless a trap has already done so.
     pub fn crash(&self, down: Down) {
         let mut state = self.lock();
         state.running = None;
@@ -344,7 +346,7 @@ impl SimHost {
         }
     }
 
-    /// Decides what a crash leaves on the disk.
+    /// Replaces the disk and the state store with what a crash of the kind `down` leaves behind.
     fn settle(&self, state: &mut State, down: Down) {
         let before = state.disk.clone();
         state.disk = match down {
@@ -368,7 +370,7 @@ impl SimHost {
                 disk
             }
         };
-        // The state store may be ahead of the disk: after a crash only its last flush is certain.
+        // Only the state store's last flush survives any crash.
         state.memory = state.memory.after_crash();
         if bugs::has(Bug::SnapshotAfterPurge) {
             state.memory = state.memory_before.clone();
@@ -376,12 +378,12 @@ impl SimHost {
         }
     }
 
-    /// Erases everything, as when its disk was replaced.
+    /// Erases all of the machine's data, as if the disk had been replaced.
     pub fn wipe(&self) {
         let mut state = self.lock();
         state.disk = MemDisk::new();
         state.memory = empty_memory();
-        // Planted bug: the node keeps its storage id, and so passes for the one it was.
+        // Planted bug: the node keeps its storage id, so the cluster does not notice that the data is gone.
         let keeps_name = bugs::has(Bug::WipedNodeKeepsItsName);
         let identity = std::fs::read(self.directory.join("IDENTITY"));
         let _ = std::fs::remove_dir_all(&self.directory);
@@ -392,12 +394,12 @@ impl SimHost {
         }
     }
 
-    /// Sets a trap.
+    /// Arms a trap, which crashes the node at a crash point.
     pub fn set_trap(&self, trap: Trap) {
         self.lock().traps.push(trap);
     }
 
-    /// Removes all traps and disk faults.
+    /// Removes all traps, disk faults, proposal faults and degradations.
     pub fn heal(&self) {
         let mut state = self.lock();
         state.traps.clear();
@@ -407,12 +409,12 @@ impl SimHost {
         state.degraded = Degraded::default();
     }
 
-    /// Adds a partial fault.
+    /// Lets `change` modify the machine's gray failures.
     pub fn degrade(&self, change: impl FnOnce(&mut Degraded)) {
         change(&mut self.lock().degraded);
     }
 
-    /// Returns true if its large packets do not arrive at the host `to`.
+    /// Returns true if this machine's large packets to the host `to` are lost.
     #[must_use]
     pub fn loses_large_to(&self, to: &str) -> bool {
         self.lock()
@@ -422,7 +424,8 @@ impl SimHost {
             .any(|it| it == to)
     }
 
-    /// Queues bytes on the link to a host, and returns the time until they have passed; `None` if it has no limit.
+    /// Queues `bytes` bytes on the link to the host `to`, and returns the time until they have crossed. Returns `None`
+    /// if the link's bandwidth is unlimited.
     pub fn transmit(&self, to: &str, bytes: usize) -> Option<Duration> {
         let now_us = self.notes.now_us();
         let mut state = self.lock();
@@ -432,13 +435,13 @@ impl SimHost {
         Some(Duration::from_micros(link.busy_until_us - now_us))
     }
 
-    /// The least duration of a sync.
+    /// Returns the minimum duration of a sync.
     #[must_use]
     pub fn sync_time(&self) -> Duration {
         Duration::from_millis(self.lock().degraded.write_ms)
     }
 
-    /// Breaks the disk.
+    /// Injects a disk fault, which lasts until `heal`.
     pub fn break_disk(&self, fault: DiskFault) {
         self.lock().fault = Some(fault);
     }
@@ -448,33 +451,35 @@ impl SimHost {
         self.lock().disk_busy_ms_max = ms_max;
     }
 
-    /// Moves the wall clock by `offset_ms` and makes it run `drift` parts in a thousand fast. A jump ahead means that
-    /// the machine was suspended for so long: the time since it was started jumps, too, and timers don't.
+    /// Sets the wall clock's offset to `offset_ms` and its drift to `drift` parts per thousand. A positive offset also
+    /// simulates a suspension of that length: the boot clock jumps too, but timers do not.
     pub fn set_clock(&self, offset_ms: i64, drift: i64) {
         let mut state = self.lock();
         state.clock = (offset_ms, drift);
         state.suspended_ms += u64::try_from(offset_ms).unwrap_or(0);
     }
 
-    /// Total time for which the machine has been suspended.
+    /// Returns the total time for which the machine has been suspended.
     #[must_use]
     pub fn suspended(&self) -> Duration {
         Duration::from_millis(self.lock().suspended_ms)
     }
 
-    /// The trap that took the node down, until it starts again.
+    /// Returns the trap that crashed the node, if any. The next boot clears it.
     pub fn triggered(&self) -> Option<Trap> {
         self.lock().triggered
     }
 
-    /// Returns true if a trap has taken the node down: nothing it does counts any more.
+    /// Returns true if boot number `boot` is over, because a trap has crashed the node or the node has restarted. That
+    /// boot's tasks must then have no effect.
     #[must_use]
     pub fn is_dead(&self, boot: u64) -> bool {
         let state = self.lock();
         state.triggered.is_some() || state.boots != boot
     }
 
-    /// Passes a crash point; returns true if the node is dead from here on.
+    /// Notes that the node has reached a crash point, and triggers a matching trap if one is due. Returns true if the
+    /// node has crashed.
     pub fn pass(&self, point: Point) -> bool {
         let mut state = self.lock();
         if state.triggered.is_some() {
@@ -497,12 +502,12 @@ impl SimHost {
         true
     }
 
-    /// Makes some of the leader's proposals fail, or stops that.
+    /// Enables or disables the injection of faults into this node's proposals.
     pub fn set_wrong_proposals(&self, wrong: bool) {
         self.lock().wrong_proposals = wrong;
     }
 
-    /// Draws the fault of the next proposal: one in four has one, while that is switched on.
+    /// Draws the fault for the next proposal. While proposal faults are enabled, one proposal in four gets one.
     pub fn next_proposal(&self) -> Option<ProposalFault> {
         let mut state = self.lock();
         if !state.wrong_proposals {
@@ -515,18 +520,18 @@ impl SimHost {
         }
     }
 
-    /// Records that the disk failed this start of the node, which may notice later.
+    /// Records that a disk fault has affected the current boot. The node may stop because of that only later.
     pub fn hurt(&self) {
         self.lock().hurt = true;
     }
 
-    /// Returns true if the disk has failed this start of the node.
+    /// Returns true if a disk fault has affected the current boot.
     #[must_use]
     pub fn was_hurt(&self) -> bool {
         self.lock().hurt
     }
 
-    /// Present fault of the disk.
+    /// Returns the disk's current fault, if any.
     #[must_use]
     pub fn disk_fault(&self) -> Option<DiskFault> {
         self.lock().fault
@@ -541,7 +546,7 @@ impl SimHost {
         Duration::from_millis(hung_ms + state.degraded.write_ms + state.rng.random_range(0..=max))
     }
 
-    /// Time of the wall clock, in milliseconds since 1970.
+    /// Returns the machine's wall time, including offset and drift, in milliseconds since 1970.
     #[must_use]
     pub fn wall_ms(&self) -> u64 {
         let (offset, drift) = self.lock().clock;

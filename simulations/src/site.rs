@@ -1,5 +1,6 @@
-//! A site whose interfaces share a dependency that breaks: a stage or a receiver. Its programs record every try, and
-//! the breaker is judged from that record alone.
+//! The simulated site of the outages scenario, whose interfaces share one dependency that breaks: a stage or a
+//! receiver. The site's workers and consumers record every try, and the circuit breaker is checked against that record
+//! alone.
 
 mod clerk;
 pub mod judge;
@@ -28,7 +29,7 @@ const CLERK: &str = "clerk";
 pub struct Site {
     pub plan: Plan,
     record: Mutex<Record>,
-    /// The clerk's tasks. The first stays here until it is done.
+    /// The queue of tasks for the clerk, the site's producer and operator. A task stays at the front until it is done.
     tasks: Mutex<VecDeque<Task>>,
     task_added: Notify,
     rng: Mutex<StdRng>,

@@ -1,4 +1,4 @@
-//! Runs many seeds, each in a process of its own: nothing that a run leaves in its process may reach the next one.
+//! Runs many seeds, each in its own process, so that no global state leaks from one run into the next.
 
 use crate::bugs::Bug;
 use crate::commands;
@@ -22,12 +22,11 @@ use std::time::{Duration, Instant};
 pub struct SweepTotal {
     /// Number of finished seeds.
     pub seeds: u64,
-    /// Simulated milliseconds.
+    /// The total simulated time, in milliseconds.
     pub simulated_ms: u64,
     /// Number of times that each kind of event happened.
     pub counts: BTreeMap<String, u64>,
-    /// Longest time from the end of all faults until the cluster had converged, in simulated milliseconds, and its
-    /// seed.
+    /// The longest time that a cluster took to converge after the faults ended, as (simulated milliseconds, seed).
     pub healed_ms_max: (u64, u64),
 }
 
@@ -45,7 +44,7 @@ impl SweepTotal {
 }
 
 impl Variant {
-    /// The scenario that can find `bug`, with that bug.
+    /// Returns the variant that plants `bug` in the scenario that can detect it.
     fn planted(bug: Bug) -> Self {
         Self {
             scenario: bug.scenario(),
@@ -54,7 +53,7 @@ impl Variant {
         }
     }
 
-    /// The arguments that choose it.
+    /// Returns the command-line arguments that select this variant.
     fn arguments(self) -> Vec<String> {
         let scenario = (self.scenario != Scenario::Faults)
             .then(|| format!("--scenario={:?}", self.scenario).to_lowercase());
@@ -100,7 +99,8 @@ fn outcome_of(seed: u64, child: Child) -> Result<RunOutcome> {
     })
 }
 
-/// Runs seeds until there are no more, or `wanted` returns false. Outcomes are passed on as they are ready.
+/// Runs the seeds in up to `jobs` parallel processes, and passes each outcome to `wanted` as soon as it is ready. Stops
+/// early if `wanted` returns false.
 fn run_many(
     seeds: impl Iterator<Item = u64>,
     variant: Variant,
@@ -124,7 +124,7 @@ fn run_many(
         let outcome = outcomes.recv().expect("a sender is kept here");
         running -= 1;
         if !wanted(outcome?)? {
-            // The remaining processes end by themselves.
+            // Do not wait for the remaining processes, which exit by themselves.
             return Ok(());
         }
     }
@@ -179,7 +179,7 @@ pub fn many(from: u64, count: u64, variant: Variant, jobs: usize) -> Result<Swee
     Ok(total)
 }
 
-/// Seeds between two lines about the injected faults.
+/// The number of seeds between two progress lines that list the injected faults.
 const PROGRESS_EVERY: u64 = 50;
 
 fn progress(total: &SweepTotal, count: u64, started: Instant) {
@@ -222,7 +222,7 @@ fn summary(total: &SweepTotal, started: Instant) {
     }
 }
 
-/// Events that a sweep must have seen to mean anything.
+/// The counters that must be nonzero after a full sweep of the default scenario.
 const MUST_HAPPEN: [&str; 8] = [
     "unsynced writes lost",
     "torn tails",
@@ -234,11 +234,13 @@ const MUST_HAPPEN: [&str; 8] = [
     crate::clinics::LOSSES_FOUND,
 ];
 
-/// Number of seeds from which on all of them are required.
+/// The minimum number of seeds at which a sweep must meet its coverage requirements.
 const ENOUGH_SEEDS: u64 = 100;
-/// The same for disasters, whose kinds take turns.
+/// The minimum number of seeds at which a disaster sweep must meet its coverage requirements. Fewer suffice, because
+/// the kinds of disaster rotate by seed.
 const ENOUGH_DISASTERS: u64 = 20;
-/// The same for partial faults.
+/// The minimum number of seeds at which a sweep of the `partial` or `progress` scenario must meet its coverage
+/// requirements.
 const ENOUGH_PARTIAL: u64 = 40;
 
 fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
@@ -267,13 +269,13 @@ fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
     Ok(())
 }
 
-/// How often the second run of a replay is stopped, how long it runs before each stop, and how long a stop lasts. That is
-/// longer than the timers of a second that libraries have.
+/// The number of times that the second run of a replay is stopped. The process runs for `RUNS_FOR` before each stop,
+/// and then stays stopped for `STOPPED_FOR`, which exceeds the one-second timers in some libraries.
 const STOPS: u32 = 8;
 const RUNS_FOR: Duration = Duration::from_millis(250);
 const STOPPED_FOR: Duration = Duration::from_millis(1_100);
 
-/// Runs one seed in a process that is stopped now and then, as on a starved machine.
+/// Runs one seed in a process that is repeatedly stopped with SIGSTOP, as on an overloaded machine.
 #[allow(clippy::disallowed_methods, reason = "this process simulates nothing")]
 fn run_starved(seed: u64, variant: Variant) -> Result<RunOutcome> {
     let mut child = start(seed, variant)?;
@@ -289,10 +291,10 @@ fn run_starved(seed: u64, variant: Variant) -> Result<RunOutcome> {
     outcome_of(seed, child)
 }
 
-/// Runs `seed` twice, the second time as on a starved machine, and compares the traces.
+/// Checks determinism: runs `seed` twice, the second time with pauses of the process, and compares the traces.
 ///
 /// # Errors
-/// When they differ.
+/// When the traces differ.
 pub fn replay(seed: u64, variant: Variant) -> Result<()> {
     let first = run_apart(seed, variant)?;
     let second = run_starved(seed, variant)?;
@@ -305,16 +307,17 @@ pub fn replay(seed: u64, variant: Variant) -> Result<()> {
     Ok(())
 }
 
-/// Planted bugs for a quick test of the checks, one a line, each with a seed that has found it.
+/// The path of the file that lists planted bugs for a quick test of the checks. Each line has a bug and a seed that has
+/// detected it.
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/recorded.txt");
-/// Seeds that are tried for a bug which its recorded seed no longer finds.
+/// The number of seeds to search when a bug's recorded seed no longer detects it.
 const SEARCHED: u64 = 200;
 
-/// Plants the recorded bugs, each at its seed. Any change of the product may shift the seeds: then another one is
-/// searched, and written to the file if `update` is set.
+/// Plants each recorded bug and runs its recorded seed. Any change to the product can invalidate a seed. In that case,
+/// searches for a new seed, and writes it to the file if `update` is set.
 ///
 /// # Errors
-/// When no seed finds one.
+/// When no seed detects one of the bugs.
 pub fn recorded(update: bool, jobs: usize) -> Result<()> {
     let text = std::fs::read_to_string(RECORDED).with_context(|| format!("reading {RECORDED}"))?;
     let mut lines = String::new();
@@ -347,7 +350,7 @@ pub fn recorded(update: bool, jobs: usize) -> Result<()> {
     Ok(())
 }
 
-/// Looks for a seed that finds a planted bug, among the first `seeds`.
+/// Searches the seeds from 1 to `seeds` for one that detects a planted bug.
 fn search(bug: Bug, seeds: u64, jobs: usize) -> Result<Option<RunOutcome>> {
     let mut found = None;
     run_many(1..=seeds, Variant::planted(bug), jobs, |outcome| {
@@ -357,10 +360,10 @@ fn search(bug: Bug, seeds: u64, jobs: usize) -> Result<Option<RunOutcome>> {
     Ok(found)
 }
 
-/// Plants every bug, one at a time, and looks for a seed that finds it.
+/// Plants each bug in `planted`, one at a time, and searches for a seed that detects it.
 ///
 /// # Errors
-/// When one is not found within `seeds`.
+/// When none of the first `seeds` seeds detects one of the bugs.
 pub fn mutants(planted: &[Bug], seeds: u64, jobs: usize) -> Result<()> {
     let mut missed = Vec::new();
     println!("| planted bug | seed | found by | after |\n| --- | --- | --- | --- |");

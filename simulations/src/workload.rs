@@ -24,60 +24,61 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
-/// Time limit for delivering everything once there are no more faults. Each message that lost a worker is given to one
-/// that holds nothing else: a hundred of them, with slow work and short leases, take minutes.
+/// The time limit for delivering everything after the faults have ended. A message that lost a worker is retried alone
+/// on an otherwise idle worker, so a hundred such messages take minutes with slow work and short leases.
 const DRAINED_WITHIN: Duration = Duration::from_secs(500);
-/// Messages sent through each interface after all faults, as long as there are no more than `FRESH_MAX` in all; at
-/// least one.
+/// The number of new messages sent through each interface after the faults. Reduced, though not below one, to keep the
+/// total within `FRESH_MAX`.
 const FRESH: u64 = 10;
 const FRESH_MAX: u64 = 1_000;
-/// Least concurrency of a worker: a slower one could not finish the work that gathered meanwhile.
+/// The minimum concurrency of a worker. With less, a worker could not catch up with the work that accumulated during
+/// the faults.
 const CONCURRENCY_MIN: u32 = 4;
-/// Bytes that a slow reader's connection takes before it reads.
+/// The HTTP/2 stream window of the slow-reading worker, in bytes.
 const SLOW_READER_BYTES: u32 = 256;
-/// Longest time for which a message can be under way once no link is slow any more.
+/// The maximum time that a message can be in flight once no link is slow any more.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
-/// Time limit for a watch that was interrupted to report what another one reported.
+/// The time limit for the interrupted watch to catch up with the events that another watch reported.
 const REPORTED_WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for raising the feature level once there are no more faults.
 const RAISED_WITHIN: Duration = Duration::from_secs(30);
-/// Interfaces created concurrently.
+/// The maximum number of interfaces that are created concurrently.
 const AT_ONCE: usize = 64;
-/// Interfaces that get operator holds.
+/// The maximum number of interfaces that get operator holds.
 const HELD_MAX: usize = 3;
-/// The interface, and its only stage, that is created and deleted again and again.
+/// The name of the interface that is repeatedly created and deleted, and of its only stage.
 const SHORT_LIVED: &str = "short-lived";
-/// Pause before anything is tried again.
+/// The pause between retries and between polls.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// What the injection of faults needs to know of a scenario's clients.
+/// The information about a scenario's clients that fault injection needs.
 pub trait Clients {
-    /// Hosts of the clients that faults may hit.
+    /// Returns the names of the client hosts that faults may target.
     fn hosts(&self) -> &[String];
 
-    /// Hosts of all clients.
+    /// Returns the names of all client hosts.
     fn all_hosts(&self) -> impl Iterator<Item = String> {
         self.hosts().iter().cloned()
     }
 
-    /// Records a fault in the history, if there is one.
+    /// Records a fault in the clients' history. Does nothing for scenarios without a history.
     fn tell_fault(&self, _fault: &dyn std::fmt::Debug) {}
 }
 
-/// The clients of a run.
+/// The clients of the scenarios `faults`, `partial` and `progress`, and the history that they record.
 pub struct Workload {
     recorder: Recorder,
     secure: Option<Secure>,
     hosts: Vec<String>,
-    /// Stops the clients that create work.
+    /// Cancelled to stop the clients that create work.
     ending: CancellationToken,
-    /// Result of the final phase; `None` until it is over.
+    /// The result of the final phase, or `None` until that phase has finished.
     ended: Rc<RefCell<Option<Result<(), String>>>>,
-    /// What the canary has received, and is to send.
+    /// The state shared with the canary client.
     pub canary: Rc<canary::Canary>,
 }
 
-/// Everything that each client needs.
+/// The configuration and state that all clients of a run share.
 #[derive(Clone)]
 struct Common {
     nodes: Arc<Vec<String>>,
@@ -86,14 +87,14 @@ struct Common {
     recorder: Recorder,
     seed: u64,
     ending: CancellationToken,
-    /// Number of active clients that create work.
+    /// The number of running clients that create work.
     making: Rc<Cell<u32>>,
-    /// The watcher's place, which outlives its process.
+    /// The watching client's cursor, which survives crashes of that client.
     bookmark: Bookmark,
     canary: Rc<canary::Canary>,
     database: Arc<clinics::Database>,
     notes: Notes,
-    /// The interfaces, once they exist.
+    /// The run's interfaces. Empty until all of them have been created.
     ready: watch::Receiver<Vec<InterfaceShape>>,
 }
 
@@ -103,13 +104,13 @@ impl Common {
         self.shape.level_raised_after.is_none() && sub_seed(self.seed, "prefixes").is_multiple_of(3)
     }
 
-    /// The token that allows everything, if roles are required.
+    /// Returns the admin token if the run requires roles.
     fn token(&self) -> Option<Secret> {
         self.secure.as_ref().map(|secure| secure.token.clone())
     }
 }
 
-/// Counts a client that creates work as active until it is dropped, also by a crash.
+/// A guard that counts a work-creating client as active until the guard is dropped, which a simulated crash also does.
 struct Making(Rc<Cell<u32>>);
 
 impl Making {
@@ -125,7 +126,7 @@ impl Drop for Making {
     }
 }
 
-/// One life of a client's process.
+/// The context of one client process, from its start until it crashes.
 struct Life {
     common: Common,
     name: String,
@@ -172,7 +173,8 @@ impl Workload {
         this.clerk(sim, &common, made);
         this.makers(sim, &common);
         this.takers(sim, &common);
-        // Some runs with a canary judge the cluster's status, which a held clinic would change.
+        // Omit the clinics in runs with a canary. Some of those runs check the cluster's status, which a held clinic
+        // would affect.
         if common.has_prefixes() && !common.shape.canary {
             this.host(sim, &common, "clinics", open_clinics);
             this.host(sim, &common, "clinic-c0", serve_clinics);
@@ -181,7 +183,7 @@ impl Workload {
         this
     }
 
-    /// Starts the client that creates the interfaces, and runs the final phase.
+    /// Starts the clerk: the client that creates the interfaces and later runs the final phase.
     fn clerk(&self, sim: &mut Sim<'_>, common: &Common, made: watch::Sender<Vec<InterfaceShape>>) {
         let common = common.clone();
         let ended = Rc::clone(&self.ended);
@@ -204,7 +206,8 @@ impl Workload {
                 let shapes = declare(&common, &cluster).await;
                 made.send_replace(shapes.clone());
                 common.ending.cancelled().await;
-                // What waits for an operator may hold up those who still send.
+                // Keep resolving everything that waits for an operator, because holds could block the clients that are
+                // still sending.
                 let names = shapes.iter().map(|shape| shape.name.clone()).collect();
                 let event_log = common.recorder.event_log("person");
                 let settled = CancellationToken::new();
@@ -214,7 +217,7 @@ impl Workload {
                 while common.making.get() > 0 {
                     tokio::time::sleep(AGAIN).await;
                 }
-                // By then every message has arrived, or never will.
+                // After this pause, every sent message has either arrived or been lost.
                 tokio::time::sleep(ON_ITS_WAY).await;
                 let result = match tokio::time::timeout(RAISED_WITHIN, raised).await {
                     Ok(Ok(())) => finish(&common, &cluster, &shapes).await,
@@ -227,7 +230,7 @@ impl Workload {
         });
     }
 
-    /// Starts the clients that create work: they stop when the faults end.
+    /// Starts the clients that create work, such as producers. They stop after the faults have ended.
     fn makers(&mut self, sim: &mut Sim<'_>, common: &Common) {
         for at in 0..common.shape.producers {
             self.host(sim, common, &format!("p{at}"), produce);
@@ -249,7 +252,8 @@ impl Workload {
         if common.shape.rogues[1] {
             self.host(sim, common, "rogue-w", rogue_work);
         }
-        // One run in three has it, and nothing else in a run depends on it.
+        // One run in three has a slow-reading worker. The choice uses a separate seed, so it does not affect the run's
+        // other random choices.
         if sub_seed(common.seed, "slow-w").is_multiple_of(3) {
             self.host(sim, common, "slow-w", read_late);
         }
@@ -261,7 +265,7 @@ impl Workload {
         }
     }
 
-    /// Starts the clients that do the work: they run until the end.
+    /// Starts the workers, consumers and other clients that run until the end.
     fn takers(&mut self, sim: &mut Sim<'_>, common: &Common) {
         let restless = common.shape.restless;
         for at in 0..common.shape.workers {
@@ -287,7 +291,8 @@ impl Workload {
             }
         }
         self.host(sim, common, "watcher", watch_all);
-        // One run in five has it, and nothing else in a run depends on it.
+        // One run in five has a client that sets operator holds. The choice uses a separate seed, so it does not affect
+        // the run's other random choices.
         if sub_seed(common.seed, "holder").is_multiple_of(5) {
             self.host(sim, common, "holder", hold_deliveries);
         }
@@ -308,7 +313,7 @@ impl Workload {
             let mut common = common.clone();
             let host = host.clone();
             async move {
-                // After a crash an actor comes back with another name and another seed.
+                // After a crash, an actor restarts with a new name and a new seed.
                 let name = format!("{host}.{life}");
                 let seed = sub_seed(common.seed, &name);
                 let interfaces = common
@@ -335,19 +340,19 @@ impl Workload {
         self.ending.cancel();
     }
 
-    /// The time at which the canary sent the last message that it has received.
+    /// Returns the send time of the last message that the canary has received.
     #[must_use]
     pub fn delivered_ms(&self) -> u64 {
         self.canary.delivered_ms.get()
     }
 
-    /// Returns true if everything has finished.
+    /// Returns true if the final phase has finished.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.ended.borrow().is_some()
     }
 
-    /// Checks the history.
+    /// Checks the recorded history against the guarantees, and writes the history to `write_to` if given.
     pub fn judge(&self, notes: &Notes, write_to: Option<&Path>) {
         let completeness = match &*self.ended.borrow() {
             Some(Ok(())) => Completeness::Healed,
@@ -359,7 +364,7 @@ impl Workload {
         };
         let mut history = self.recorder.take();
         if completeness == Completeness::Cut {
-            // Final states read while work still went on do not count.
+            // Drop the final states from an incomplete run, because they were read while work was still in progress.
             let is_final =
                 |event: &ordo_oracle::Event| matches!(event.body, EventBody::Final { .. });
             let end = history.events.iter().position(is_final);
@@ -414,7 +419,8 @@ async fn declare(common: &Common, cluster: &Cluster) -> Vec<InterfaceShape> {
     stream::iter(declared).buffered(AT_ONCE).collect().await
 }
 
-/// If the cluster begins at feature level 2, raises the level after that time, as soon as all members are there.
+/// If `after` is set, waits that long and then raises the feature level from 2, retrying until all members are
+/// reachable.
 async fn raise_level(cluster: Cluster, event_log: ordo_oracle::EventLog, after: Option<Duration>) {
     let Some(after) = after else {
         return;
@@ -494,7 +500,7 @@ impl Life {
     }
 }
 
-/// Waits for an actor. The client library could reject its plan, but never should.
+/// Awaits an actor. Panics if the client library rejects the actor's plan, which should never happen.
 async fn carried_out(actor: impl Future<Output = Result<(), ordo_client::ConfigError>>) {
     actor.await.expect("a drawn plan can be carried out");
 }
@@ -556,8 +562,8 @@ async fn hold_deliveries(life: Life) {
     actors::hold_deliveries(life.cluster, event_log, &names, life.random, ending).await;
 }
 
-/// Creates an interface that nobody works for, sends messages to it, and deletes it with them, again and again. Histories
-/// do not tell of it.
+/// Repeatedly creates an interface that no worker serves, sends messages to it, and deletes it together with the
+/// messages. This traffic is not recorded in the history.
 async fn create_and_delete(mut life: Life) {
     let _making = Making::begin(&life.common.making);
     let admin = life.cluster.admin();
@@ -572,7 +578,7 @@ async fn create_and_delete(mut life: Life) {
                 }],
                 ..InterfaceConfig::default()
             };
-            // One that is there already was left by an earlier life.
+            // Ignore errors: the interface may be left over from before a crash of this client.
             let _ = admin.create_interface(SHORT_LIVED, config).await;
             for _ in 0..life.random.random_range(0..5) {
                 let message = Message::new("nobody reads this");
@@ -624,7 +630,7 @@ async fn change_access(mut life: Life) {
 
 async fn build_orders(mut life: Life) {
     let _making = Making::begin(&life.common.making);
-    // Its orders are the same over its lives: after a crash it goes on with them.
+    // Use a seed that is the same across restarts, so that the client continues the same orders after a crash.
     let seed = sub_seed(life.common.seed, "orders");
     let plan = actors::OrderPlan::draw(&mut StdRng::seed_from_u64(seed), &life.names());
     let number = life.random.random();
@@ -736,7 +742,7 @@ async fn consume_for(mut life: Life, restless: bool) {
         plan.lives = Some(actors::Lives::restless(&mut life.random));
         plan.leaves_when_idle_until = Some(life.common.ending.clone());
     } else if life.common.has_prefixes() && !plan.seed.is_multiple_of(4) {
-        // In these runs, consumers with prefixes of different lengths meet those that subscribe by name.
+        // In these runs, consumers with prefixes of different lengths compete with consumers that subscribe by name.
         let length = (plan.seed % 3) as usize;
         plan.prefixes = subscriptions
             .into_iter()

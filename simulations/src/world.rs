@@ -1,4 +1,4 @@
-//! One run, from one seed: its hosts, and its phases.
+//! One simulation run: sets up the hosts from a seed, and drives the run's phases.
 
 mod convergence;
 mod disaster;
@@ -50,15 +50,15 @@ pub(crate) use progress::COVERAGE as PROGRESS_COVERAGE;
 const TICK_MS: u64 = 5;
 /// Earliest time of a fault: the cluster has formed by then.
 const FAULTS_FROM_MS: u64 = 2_500;
-/// Time at which all faults end.
+/// The simulated time at which all faults end.
 const HEAL_AT_MS: u64 = 40_000;
-/// Time limit for the cluster to converge again.
+/// The time limit for the cluster to converge after the faults have ended.
 const CONVERGED_WITHIN_MS: u64 = 30_000;
-/// Time limit for everything to finish after that.
+/// The time limit for the clients to finish after the cluster has converged.
 const DRAINED_WITHIN_MS: u64 = 1_200_000;
-/// Pause between checks of consensus.
+/// The interval at which the nodes' Raft metrics are checked.
 const LOOK_MS: u64 = 25;
-/// Number of nodes that may join later.
+/// The number of spare nodes, which may join the cluster later.
 const SPARES: u64 = 2;
 /// Shortest latency between two hosts.
 const LATENCY_MIN: Duration = Duration::from_millis(1);
@@ -85,23 +85,23 @@ pub enum Scenario {
     Outages,
 }
 
-/// Everything but the seed that determines a run.
+/// The parameters that determine a run, apart from the seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Variant {
     /// The scenario.
     pub scenario: Scenario,
-    /// Number of interfaces, instead of the one drawn from the seed.
+    /// If set, overrides the number of interfaces that is drawn from the seed.
     pub interfaces: Option<u32>,
-    /// The planted bug.
+    /// The bug to plant, if any.
     pub bug: Option<Bug>,
 }
 
 /// Outcome of a run.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct RunOutcome {
-    /// The seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// Broken guarantees.
+    /// The violations that the checks found.
     pub violations: Vec<Violation>,
     /// Number of times that each kind of event happened.
     pub counts: BTreeMap<String, u64>,
@@ -116,7 +116,8 @@ pub struct RunOutcome {
 }
 
 impl RunOutcome {
-    /// Creates the outcome of a run whose process died: its panic could not be caught.
+    /// Creates the outcome of a run whose process was killed by a signal, as after a panic that could not be caught.
+    /// `said` is the process's standard error.
     #[must_use]
     pub fn died(seed: u64, said: &str) -> Self {
         let violation = Violation {
@@ -138,7 +139,7 @@ impl RunOutcome {
 
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Reports panics in any task: tokio would hide them.
+/// Installs a panic hook that records panics in any task, which tokio would otherwise swallow.
 pub fn watch_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let mut panics = PANICS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -160,39 +161,39 @@ struct World<'a, C> {
     watch: Watch,
     rng: StdRng,
     hosts: Vec<Arc<SimHost>>,
-    /// Indexes of nodes that are not in the cluster yet.
+    /// Indexes in `hosts` of the nodes that have not joined the cluster yet.
     spare: BTreeSet<usize>,
-    /// Indexes of machines that were taken away.
+    /// Indexes in `hosts` of the nodes that were removed from the cluster.
     gone: BTreeSet<usize>,
-    /// Indexes of machines that are unused, or belong to a cluster that a restore has replaced.
+    /// Indexes in `hosts` of the machines that are unused, or belong to a cluster that a restore has replaced.
     outside: BTreeSet<usize>,
     workload: C,
     operator: Operator,
-    /// `None` unless the nodes require roles.
+    /// The run's access control, or `None` if the nodes do not require roles.
     secure: Option<Secure>,
     actions: BTreeMap<(u64, u64), Action>,
     numbered: u64,
-    /// Pairs (from, to) that each cut affects.
+    /// The active partitions by id, each with the (from, to) host names whose traffic is dropped.
     cuts: BTreeMap<u64, Vec<(String, String)>>,
     cut_now: BTreeSet<(String, String)>,
-    /// Hosts whose software does not run.
+    /// The names of the hosts whose process is not running.
     down: BTreeSet<String>,
-    /// Hosts without power: their connections end silently.
+    /// The names of the hosts without power, whose connections die silently.
     dark: BTreeSet<String>,
-    /// Hosts that stay down when faults end.
+    /// The names of the hosts that stay down even when the faults end.
     off: BTreeSet<String>,
-    /// Longest latency between two hosts while no fault makes it longer.
+    /// The maximum latency between two hosts in the absence of faults.
     latency_max: Duration,
     /// File to write the history to.
     history: Option<PathBuf>,
 }
 
-/// Output of a run.
+/// Options that select what a run outputs.
 #[derive(Clone, Debug, Default)]
 pub struct Show {
-    /// Prints the trace while it runs.
+    /// Whether to print the trace during the run.
     pub trace: bool,
-    /// Writes the history to this file.
+    /// The file to which the history is written, if any.
     pub history: Option<PathBuf>,
 }
 
@@ -203,7 +204,7 @@ pub struct Show {
 #[must_use]
 pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     let notes = Notes::new(show.trace);
-    // Snapshots are files: they go to memory if the machine has such a directory.
+    // Snapshots are real files, so put the run's directory on a RAM disk if there is one.
     let shm = Path::new("/dev/shm");
     let root = if shm.is_dir() {
         tempfile::tempdir_in(shm)
@@ -283,7 +284,7 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     }
 }
 
-/// A panic in a host's own task arrives here.
+/// Runs `live`, and turns a panic in a host's main task into a violation and a `None` result.
 fn catch_panic(notes: &Notes, live: impl FnOnce() -> Option<u64>) -> Option<u64> {
     catch_unwind(AssertUnwindSafe(live)).unwrap_or_else(|_| {
         note_panics(notes);
@@ -301,14 +302,14 @@ fn timing(rng: &mut StdRng) -> RaftTiming {
         log_bytes: 512 << 20,
         keep_entries: rng.random_range(0..30),
         compare_interval_ms: 0,
-        // Derived, because another draw would change the rest of every run.
+        // Derive this value, because another random draw would change the rest of every run.
         batch_delay_ms: [0, 5, 20, 20][election_ms_min as usize % 4],
-        // Only node 1 has it, which is also the first leader.
+        // `machines` applies this setting only to node 1, which is also the first leader.
         avoid_leadership: election_ms_min % 5 == 0,
     }
 }
 
-/// Creates the network, in which every latency is at most `latency_max` as long as no fault makes it longer.
+/// Creates the simulated network, with latencies of at most `latency_max` in the absence of faults.
 fn network<'a>(seed: u64, latency_max: Duration) -> Sim<'a> {
     let mut builder = turmoil::Builder::new();
     builder
@@ -323,7 +324,7 @@ fn network<'a>(seed: u64, latency_max: Duration) -> Sim<'a> {
     builder.build()
 }
 
-/// Creates the machines: those of the first `members` nodes, and the spare ones.
+/// Creates the machines for `members` initial nodes and `spares` spare nodes.
 fn machines(
     rng: &mut StdRng,
     (members, spares): (u64, u64),
@@ -339,7 +340,7 @@ fn machines(
         })
         .collect();
     let machine = |node_id| {
-        // A new node's own list includes itself, as an operator would write it.
+        // A node's peer list has the initial members and the node itself, as an operator would write it.
         let known = peers
             .iter()
             .filter(|peer| peer.node_id <= members || peer.node_id == node_id);
@@ -368,7 +369,7 @@ impl World<'_, Workload> {
         let mut timing = timing(&mut rng);
         let checks_liveness = variant.scenario != Scenario::Faults;
         if checks_liveness {
-            // The time in which commits resume is stated for the default timeouts.
+            // Use the default timeouts, because the liveness bounds are stated for them.
             timing = RaftTiming {
                 snapshot_entries: timing.snapshot_entries,
                 keep_entries: timing.keep_entries,
@@ -393,7 +394,7 @@ impl World<'_, Workload> {
             let on = Arc::clone(host);
             let watched = watch.clone();
             let access = secure.as_ref().map(Secure::config).unwrap_or_default();
-            // Only the first start of the first node founds the cluster.
+            // Only the first boot of the first node initializes the cluster.
             let founds_earlier = Cell::new(at == 0 && shape.level_raised_after.is_some());
             sim.host(host.name.as_str(), move || {
                 let setup = NodeSetup {
@@ -432,8 +433,8 @@ impl World<'_, Workload> {
         }
     }
 
-    /// Runs all phases; returns the time that the cluster took to converge, or `None` if a guarantee was broken before
-    /// the history could be judged.
+    /// Runs all phases. Returns the time that the cluster took to converge, or `None` if a check failed before the
+    /// history could be checked.
     fn live(&mut self, scenario: Scenario, seed: u64) -> Option<u64> {
         self.operator.send(Job::Init);
         match scenario {
@@ -448,7 +449,7 @@ impl World<'_, Workload> {
         self.run_until("everything_ends", DRAINED_WITHIN_MS, |world| {
             world.workload.is_done()
         })?;
-        // The last work may still have to reach the followers.
+        // Converge again, because the last entries may not have reached the followers yet.
         self.run_until("everything_heals", CONVERGED_WITHIN_MS, |world| {
             world.has_converged()
         })?;
@@ -457,7 +458,7 @@ impl World<'_, Workload> {
         Some(healed_ms)
     }
 
-    /// Injects faults, until it is time for all of them to end.
+    /// Injects random faults until `HEAL_AT_MS`.
     fn inject_faults(&mut self) -> Option<()> {
         let mix = Mix::draw(&mut self.rng);
         let mut next_fault_ms = FAULTS_FROM_MS + self.rng.random_range(0..2_000);
@@ -511,13 +512,14 @@ impl<'a, C: Clients> World<'a, C> {
         u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Waits until the cluster has converged and the operator is done; returns the time that the cluster took.
+    /// Runs until the cluster has converged and the operator has finished all jobs. Returns the time that the cluster
+    /// took to converge, in milliseconds.
     fn converge(&mut self) -> Option<u64> {
         let healed_at = self.now_ms();
         let mut converged_at = None;
         loop {
             if self.has_converged() {
-                // A job that the operator has begun does not count as the cluster's time.
+                // Time spent on the operator's remaining jobs does not count toward convergence.
                 let converged_at = *converged_at.get_or_insert(self.now_ms());
                 if self.operator.is_done() {
                     return Some(converged_at - healed_at);
@@ -535,7 +537,8 @@ impl<'a, C: Clients> World<'a, C> {
         }
     }
 
-    /// Runs until `reached` is true. If that takes longer than `within_ms`, `check` is violated, and the run goes on.
+    /// Runs until `reached` is true. If that takes longer than `within_ms`, records a violation of `check` and still
+    /// returns `Some`; the next step then ends the run.
     fn run_until(
         &mut self,
         check: &str,
@@ -553,7 +556,7 @@ impl<'a, C: Clients> World<'a, C> {
         Some(())
     }
 
-    /// Runs until the operator has done `job`.
+    /// Gives the operator `job`, and runs until the operator is idle.
     fn operate(&mut self, job: Job) -> Option<()> {
         self.operator.send(job);
         self.run_until("everything_ends", partial::RESUMED_WITHIN_MS, |world| {
@@ -561,7 +564,8 @@ impl<'a, C: Clients> World<'a, C> {
         })
     }
 
-    /// Runs a command on a machine that is off. It then loses power, so that only what the command synced remains.
+    /// Runs an offline command on a machine that is switched off. The machine then loses power, so that only data that
+    /// the command synced is sure to remain.
     fn run_offline(
         &mut self,
         at: usize,
@@ -579,12 +583,12 @@ impl<'a, C: Clients> World<'a, C> {
         machine.take_result()
     }
 
-    /// Runs for `ms`.
+    /// Runs the simulation for `ms` milliseconds.
     fn pass(&mut self, ms: u64) -> Option<()> {
         (0..ms / TICK_MS).try_for_each(|_| self.step())
     }
 
-    /// Ends the run with a violation of `check` unless it `holds`.
+    /// Records a violation of `check` unless `holds` is true, and runs one tick. Returns `None` after a violation.
     fn require(&mut self, check: &str, holds: bool) -> Option<()> {
         if !holds {
             self.notes.violation(check, self.why_not_converged());
@@ -592,7 +596,7 @@ impl<'a, C: Clients> World<'a, C> {
         self.step()
     }
 
-    /// Runs one tick; returns `None` once a guarantee is broken, which ends the run.
+    /// Runs one tick. Returns `None` once any check has failed, which ends the run.
     fn step(&mut self) -> Option<()> {
         let now = self.now_ms();
         crate::clock::set(now);

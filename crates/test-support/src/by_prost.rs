@@ -1,4 +1,5 @@
-//! Log entries as prost alone reads and writes them.
+//! A reference codec for log entries that encodes and decodes every command with prost, for comparison with the
+//! optimized codec.
 
 use bytes::Bytes;
 use ordo_core::Entry;
@@ -6,7 +7,7 @@ use ordo_wire::entry::{self, DecodeError, ENTRY_VERSION, command_from_proto, com
 use ordo_wire::internal::v1 as proto;
 use prost::Message;
 
-/// Decodes what follows an entry's version byte.
+/// Decodes a log entry from the bytes that follow the version byte.
 pub fn decode(message: &[u8]) -> Result<Entry, DecodeError> {
     let mut message = proto::Entry::decode(Bytes::copy_from_slice(message))?;
     let commands = std::mem::take(&mut message.commands);
@@ -18,7 +19,7 @@ pub fn decode(message: &[u8]) -> Result<Entry, DecodeError> {
     Ok(entry)
 }
 
-/// Encodes an entry.
+/// Encodes a log entry, including the version byte.
 pub fn encode(entry: &Entry) -> Bytes {
     let mut rest = entry.clone();
     let commands = std::mem::take(&mut rest.commands);

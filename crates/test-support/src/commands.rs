@@ -1,5 +1,5 @@
-//! Builds the entries and commands that most tests of the state machine need. They are about the first stage and the
-//! first destination, in the first turn and epoch.
+//! Builders of the entries and commands that most tests of the state machine need. The commands address the first stage
+//! and the first destination, in turn 1 and epoch 1.
 
 use bytes::Bytes;
 use ordo_core::{
@@ -8,7 +8,7 @@ use ordo_core::{
     Outcome, Report, RunPosition, Sequence, StageNumber, Turn, WallTime,
 };
 
-/// The `n`th entry of the first run, with `time_ms` as both cluster time and wall time.
+/// Builds the `n`th entry of proposal run 1 in term 1, with `time_ms` as both cluster time and wall time.
 pub fn entry(n: u64, time_ms: u64, commands: Vec<Command>) -> Entry {
     Entry {
         cluster_time: ClusterTime(time_ms),
@@ -40,7 +40,8 @@ pub fn grant(interface: InterfaceId) -> Command {
     })
 }
 
-/// A message whose digest follows from its id, so that the same id again is a repeat and never a conflict.
+/// Builds an `Ingest` whose digest is derived from the message id, so that reusing an id always counts as a duplicate
+/// and never as a conflict.
 pub fn message(interface: InterfaceId, message_id: MessageId, payload: impl Into<Bytes>) -> Ingest {
     Ingest {
         interface,
@@ -67,7 +68,8 @@ pub fn report(interface: InterfaceId, sequence: u64, outcome: Outcome) -> Comman
     })
 }
 
-/// Completes a stage without changing the message. No destinations means those that it had.
+/// Builds an outcome that completes a stage without changing the contents. An empty `destinations` leaves the message's
+/// routing unchanged.
 pub fn completed_for(destinations: &[u8]) -> Outcome {
     let destinations = destinations.iter().copied().map(DestinationNumber);
     Outcome::Complete {

@@ -1,11 +1,11 @@
-//! Messages that others may write, or a disk may leave: with fields in any order, unknown or repeated ones, torn or
-//! damaged.
+//! Generates protobuf messages as another encoder or a faulty disk could produce them: with reordered, unknown or
+//! repeated fields, with a flipped bit, or truncated.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-/// What becomes of a message.
+/// A random plan for altering an encoded protobuf message: changes to fields, a truncation point, and a bit to flip.
 #[derive(Clone, Debug)]
 pub struct Damage {
     changes: Vec<Change>,
@@ -26,7 +26,8 @@ pub fn damage() -> impl Strategy<Value = Damage> {
 }
 
 impl Damage {
-    /// The message with other fields, and with a flipped bit or without its end besides.
+    /// Returns three variants of `message`: with the field changes applied, with those changes and a flipped bit, and
+    /// with those changes and truncated.
     pub fn of(&self, mut message: Vec<u8>) -> [Vec<u8>; 3] {
         for change in &self.changes {
             message = changed(&message, &change.path, change).unwrap_or(message);
@@ -40,20 +41,21 @@ impl Damage {
     }
 }
 
-/// A change to a message, or to one in it: a field of it moves, is repeated, or makes place for another one.
+/// A change to one field of a protobuf message or of a nested message. The field is moved, duplicated, or replaced by
+/// an integer field.
 #[derive(Clone, Debug)]
 struct Change {
-    /// Which field to go into, in each message on the way.
+    /// The path to the nested message to change: the field to descend into at each level.
     path: Vec<Index>,
     from: Index,
     stays: bool,
     to: Index,
-    /// Tag and value of a number that is put there in place of the field.
+    /// The tag and value of an integer field to insert instead of the chosen field.
     number: Option<(u32, u64)>,
 }
 
 fn change() -> impl Strategy<Value = Change> {
-    // Where 32 bits are expected, those above them do not count.
+    // 2^32 + 3 checks that a decoder ignores the upper bits of a 32-bit field.
     let value = prop_oneof![0u64..20, Just((1u64 << 32) + 3), any::<u64>()];
     let number = prop::option::of((1u32..20, value));
     let path = prop::collection::vec(any::<Index>(), 0..4);
@@ -67,7 +69,7 @@ fn change() -> impl Strategy<Value = Change> {
     })
 }
 
-/// Applies a change to a message; `None` if these bytes are no message.
+/// Applies `change` to the nested message at `path`. Returns `None` if `message` is not valid protobuf.
 fn changed(message: &[u8], path: &[Index], change: &Change) -> Option<Vec<u8>> {
     let mut fields = fields(message)?;
     let count = fields.len();
@@ -96,7 +98,7 @@ fn changed(message: &[u8], path: &[Index], change: &Change) -> Option<Vec<u8>> {
     Some(fields.concat())
 }
 
-/// The fields of a message, with their keys.
+/// Splits a protobuf message into encoded fields, each including the key. Returns `None` if the message is malformed.
 fn fields(mut message: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut fields = Vec::new();
     while !message.is_empty() {
@@ -109,7 +111,8 @@ fn fields(mut message: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(fields)
 }
 
-/// The tag and the contents of a field that may be a message.
+/// Returns the tag and contents of a length-delimited field, which may hold a nested message, or `None` for other
+/// fields.
 fn delimited(mut field: &[u8]) -> Option<(u32, &[u8])> {
     let (tag, wire_type) = decode_key(&mut field).ok()?;
     if wire_type != WireType::LengthDelimited {

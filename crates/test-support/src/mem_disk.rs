@@ -1,8 +1,8 @@
-//! A disk in memory, for crash tests, that keeps written and synced data apart.
+//! An in-memory disk for crash tests, which distinguishes written data from synced data.
 //!
-//! [`MemDisk::crash`] returns the disk that a machine could find after losing power at that moment: the synced data,
-//! and of the rest any selection of 512-byte sectors and directory operations. [`MemDisk::fail_after`] makes the disk fail
-//! at a chosen operation, so that a test can stop at any point.
+//! [`MemDisk::crash`] returns the disk as a machine could find it after a power loss: all synced data, and any subset
+//! of the unsynced 512-byte sectors and directory operations. [`MemDisk::fail_after`] makes the disk fail at a chosen
+//! operation, so that a test can stop at any point.
 
 use ordo_storage::{Disk, DiskFile};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const SECTOR: usize = 512;
 
-/// A directory in memory. Clones refer to the same directory.
+/// An in-memory directory that implements the log's `Disk`. Clones refer to the same directory.
 #[derive(Clone, Default)]
 pub struct MemDisk {
     state: Arc<Mutex<State>>,
@@ -23,7 +23,7 @@ struct State {
     names: BTreeMap<String, usize>,
     synced_names: BTreeMap<String, usize>,
     directory_operations: Vec<DirectoryOperation>,
-    /// Number of changing operations that still succeed before all fail; `None` for no limit.
+    /// The number of mutating operations that will still succeed before all further ones fail, or `None` for no limit.
     operations_left: Option<u64>,
     operations: u64,
     syncs: u64,
@@ -35,8 +35,8 @@ struct Content {
     synced: Vec<u8>,
     /// Sectors that were written but not synced.
     dirty: BTreeSet<usize>,
-    /// Sectors whose sync failed. They may have reached the disk, and no later sync writes them: Linux takes for written
-    /// what it could not write.
+    /// Sectors whose sync failed. They may or may not have reached the disk, and no later sync writes them, because
+    /// Linux marks pages as clean after a failed writeback.
     given_up: BTreeSet<usize>,
 }
 
@@ -75,24 +75,24 @@ impl MemDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Number of changing operations (writes, syncs, directory operations) so far.
+    /// Returns the number of mutating operations (writes, syncs and directory operations) so far.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
 
-    /// Number of file syncs so far.
+    /// Returns the number of file syncs so far.
     pub fn syncs(&self) -> u64 {
         self.lock().syncs
     }
 
-    /// Lets `operations` more changing operations succeed. The next one happens in part (a write reaches the cache, a
-    /// sync does not reach the disk) and fails, as do all that follow.
+    /// Lets `operations` more mutating operations succeed, and fails all later ones. A failing operation may still take
+    /// partial effect: a write reaches the page cache, but a sync does not reach the disk.
     pub fn fail_after(&self, operations: u64) {
         self.lock().operations_left = Some(operations);
     }
 
-    /// The directory after a power loss at this moment. `persists` decides for each unsynced sector and directory operation
-    /// if it had reached the disk.
+    /// Returns the directory as a power loss at this moment would leave it. `persists` decides for each unsynced sector
+    /// and directory operation whether it reached the disk.
     pub fn crash(&self, mut persists: impl FnMut() -> bool) -> Self {
         let state = self.lock();
         let mut names = state.synced_names.clone();
@@ -117,8 +117,8 @@ impl MemDisk {
         }
     }
 
-    /// The directory after the process ended while the machine went on running: everything written is there, but no more
-    /// of it is synced than before.
+    /// Returns the directory as a process exit would leave it while the machine keeps running: all written data is
+    /// visible, but unsynced data remains unsynced.
     pub fn process_ends(&self) -> Self {
         let state = self.lock();
         let state = State {
@@ -133,7 +133,8 @@ impl MemDisk {
         }
     }
 
-    /// Flips one bit of written and synced data. Returns false if the file has no such byte.
+    /// Flips one bit of a file, in both the written and the synced data. Returns false if the file or the offset does
+    /// not exist.
     pub fn flip_bit(&self, name: &str, offset: usize, bit: u8) -> bool {
         let mut state = self.lock();
         let Some(file) = state.names.get(name).copied() else {
@@ -150,7 +151,7 @@ impl MemDisk {
         flipped
     }
 
-    /// A copy of a file's contents as written.
+    /// Returns a copy of a file's contents, including unsynced writes.
     pub fn bytes(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.lock();
         let file = *state.names.get(name)?;
@@ -315,7 +316,7 @@ impl DiskFile for MemFile {
         }
         state.syncs += 1;
         let content = &mut state.files[self.file];
-        // Only changes are copied: segments are large and syncs are frequent.
+        // Copy only the dirty sectors, because log segments are large and syncs are frequent.
         let length = content.written.len();
         content.synced.resize(length, 0);
         for sector in std::mem::take(&mut content.dirty) {

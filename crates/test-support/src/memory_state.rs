@@ -1,8 +1,8 @@
-//! An ordered map in memory as the state store's engine, for simulations and as a reference in tests.
+//! An in-memory ordered map that serves as the state store's engine in simulations, and as a reference in tests.
 //!
-//! It loses what RocksDB would lose: a store that is dropped and opened again on the same [`MemoryState`] is back at
-//! its last flush. Nothing here is asynchronous and no thread is started, so that a simulation's run depends on its
-//! seed alone.
+//! The engine loses the same data as RocksDB would: a store that is dropped and reopened on the same [`MemoryState`]
+//! reverts to the last flush. Nothing here is asynchronous and no thread is started, so a simulation run depends only
+//! on the seed.
 
 use ordo_core::{Key, Mutation, Row};
 use ordo_storage::engine::{
@@ -19,7 +19,7 @@ use std::ops::Bound;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
-/// Name of a checkpoint's only file.
+/// The name of the only file in a checkpoint directory, which holds all rows.
 const ROWS: &str = "rows";
 
 /// Encoded rows in memory: the contents of a replica's store.
@@ -41,7 +41,8 @@ impl MemoryRows {
         put_mutations(mutations, self);
     }
 
-    /// The value that [`MachineHandle::state_hash`](ordo_storage::MachineHandle::state_hash) has for a store with these rows.
+    /// Returns the hash that [`MachineHandle::state_hash`](ordo_storage::MachineHandle::state_hash) would report for a
+    /// store with these rows.
     #[must_use]
     pub fn hash(&self) -> u128 {
         let mut hasher = StateHasher::new();
@@ -79,7 +80,8 @@ impl Batch for MemoryRows {
     }
 }
 
-/// Contribution of one row to a map's digest: nothing where replicas write it at different times.
+/// Returns one row's contribution to the store's XOR digest. Raft metadata and the rows that mirror the in-memory state
+/// contribute 0, because replicas write them at different times.
 fn digest_of(key: &[u8], value: &[u8]) -> u128 {
     if key < STATE_FROM || OF_MEMORY.contains(&key[0]) {
         return 0;
@@ -89,34 +91,34 @@ fn digest_of(key: &[u8], value: &[u8]) -> u128 {
     hasher.finish()
 }
 
-/// The part of a store in memory that survives a crash: its last flush.
+/// The durable part of an in-memory store: the rows as of the last flush, which survive a crash.
 #[derive(Clone, Default)]
 pub struct MemoryState {
     flushed: Arc<Mutex<MemoryRows>>,
-    /// The digest of the store in use.
+    /// The digest of the currently open store, including unflushed rows.
     digest: Arc<Mutex<u128>>,
     flaw: Option<(Flawed, Flaw)>,
     change: Option<Change>,
 }
 
-/// Selects the rows that a flaw affects.
+/// A predicate that selects the rows affected by an injected storage bug.
 type Flaw = fn(&Key) -> bool;
 
-/// Changes a row before it goes into a snapshot.
+/// A function that corrupts a row as the row is written to a snapshot.
 type Change = fn(&mut Row);
 
-/// The operation that a flaw affects.
+/// The store operation that an injected bug affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flawed {
-    /// Flushes, and so the state after a crash.
+    /// Flushes omit the selected rows, so a crash loses them.
     Flushes,
-    /// Flushes, which leave such rows as they were at the last one.
+    /// Flushes keep the previously flushed value of the selected rows.
     Updates,
-    /// Flushes, which leave such rows where they were deleted.
+    /// Flushes keep the selected rows even after they were deleted.
     Deletions,
-    /// Reads, which find such rows as they were before the last flush.
+    /// Reads of the selected rows return the value from before the last flush.
     Reads,
-    /// Snapshots, which are sent to nodes that are far behind.
+    /// Snapshots, which are sent to nodes that lag far behind, omit the selected rows.
     Snapshots,
 }
 
@@ -127,14 +129,15 @@ impl fmt::Debug for MemoryState {
 }
 
 impl MemoryState {
-    /// Digest of the rows that are read from the store in use, buffered ones included: equal rows have equal digests.
+    /// Returns a digest of the open store's rows, including buffered ones, for comparing replicas. Rows that replicas
+    /// write at different times are excluded.
     #[must_use]
     pub fn digest(&self) -> u128 {
         *lock(&self.digest)
     }
 
-    /// Creates an empty store in which an operation goes wrong for the rows that `flaw` selects, to test that somebody
-    /// notices.
+    /// Creates an empty store in which the operation `what` mishandles the rows that `flaw` selects, to test that the
+    /// checks detect the bug.
     #[must_use]
     pub fn flawed(what: Flawed, flaw: fn(&Key) -> bool) -> Self {
         Self {
@@ -143,7 +146,8 @@ impl MemoryState {
         }
     }
 
-    /// Creates an empty store whose snapshots have other rows than it, to test that somebody notices.
+    /// Creates an empty store that applies `change` to every row written to a snapshot, to test that the checks detect
+    /// the corruption.
     #[must_use]
     pub fn changed(change: fn(&mut Row)) -> Self {
         Self {
@@ -152,7 +156,8 @@ impl MemoryState {
         }
     }
 
-    /// The value that a snapshot has in place of `value`.
+    /// Returns the value to write to a snapshot: `value` itself, or a corrupted version if this store corrupts
+    /// snapshots.
     fn in_snapshot<'a>(&self, key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
         let row = self.change.and_then(|change| {
             let (_, mut row) = decode_row(key, value).ok()?;
@@ -174,7 +179,8 @@ impl MemoryState {
         flaw.is_some_and(|(_, flaw)| decode_key(key).is_ok_and(|key| flaw(&key)))
     }
 
-    /// The state that a crash at this moment leaves. Later changes of the store in use don't affect it.
+    /// Returns the state that a crash at this moment would leave. Later writes to the open store do not affect the
+    /// copy.
     #[must_use]
     pub fn after_crash(&self) -> Self {
         let rows = lock(&self.flushed).clone();
@@ -218,10 +224,10 @@ impl EngineFactory for MemoryState {
 
 struct MemoryEngine {
     rows: RwLock<MemoryRows>,
-    /// What the rows will be once the buffer in front of this engine is written. The digest is of these: if the buffer
-    /// loses a change, it is another one after the next crash.
+    /// The rows as they will be once the write buffer in front of this engine is flushed. The digest is computed from
+    /// these rows, so if the buffer loses a change, the digest differs after the next crash.
     buffered: Mutex<Option<MemoryRows>>,
-    /// The rows before the last flush, where reads are flawed.
+    /// The rows from before the last flush. Set only for `FlawedOperation::Reads`.
     stale: Mutex<Option<MemoryRows>>,
     flushed: MemoryState,
 }

@@ -1,11 +1,11 @@
-//! Synthetic bytes with the unusual framing or encoding of real MLLP peers.
+//! Synthetic byte streams with the unusual framing or encoding that real MLLP peers use.
 //!
-//! A case named `in-…` is written to a listener as it is. One named `ack-…` is a laboratory's reply to the order
-//! `CTRL-1`, or for `ack-09` to `LONGER-CONTROL-ID-0001`.
+//! A case named `in-…` is written to a listener unchanged. A case named `ack-…` is a laboratory's reply to the lab
+//! order `CTRL-1` (for `ack-09`, to `LONGER-CONTROL-ID-0001`).
 
 use std::collections::BTreeMap;
 
-/// All cases by name.
+/// Returns all cases, keyed by name.
 #[must_use]
 pub fn all() -> BTreeMap<&'static str, Vec<u8>> {
     let frames = |ids: &[&str], end: &str| -> String {
@@ -13,7 +13,7 @@ pub fn all() -> BTreeMap<&'static str, Vec<u8>> {
         frames.collect()
     };
     let without_id = order("").replace("|P|2.3", "|P|2.5.1|||NE|AL");
-    // The second byte of the first character is the field separator.
+    // In ISO-2022-JP, the second byte of the first character equals the HL7 field separator `|`.
     let japanese = order("V1")
         .replace("WARD", "\x1b$BK|IB1!\x1b(B")
         .replace("|P|2.3", "|P|2.5||||||~ISO IR87");
@@ -69,7 +69,7 @@ pub fn all() -> BTreeMap<&'static str, Vec<u8>> {
     cases.map(|(name, text)| (name, text.into_bytes())).into()
 }
 
-/// One case. Panics if there is none of this name.
+/// Returns the case with the given name. Panics if there is none.
 #[must_use]
 pub fn case(name: &str) -> Vec<u8> {
     all().remove(name).expect(name)

@@ -1,4 +1,4 @@
-//! A node whose streams are played by the test itself.
+//! A fake gRPC node for client tests. The test itself reads the requests and writes the responses of each stream.
 
 use ordo_client::Cluster;
 use ordo_wire::incarnation;
@@ -21,14 +21,14 @@ use tonic::service::InterceptorLayer;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Waits for something that must happen, but not for ever.
+/// Awaits a future, and panics if that takes more than 20 s.
 pub async fn within<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), what)
         .await
         .expect("it comes in time")
 }
 
-/// One stream, in the test's hands.
+/// The server side of one bidirectional stream, driven by the test. `Q` is the request type and `R` the response type.
 pub struct Session<Q, R> {
     requests: Streaming<Q>,
     responses: mpsc::UnboundedSender<Result<R, Status>>,
@@ -43,17 +43,17 @@ impl<Q, R> Session<Q, R> {
             .expect("the client goes on")
     }
 
-    /// Returns the client's next frame; `None` once it has ended its side.
+    /// Returns the client's next frame, or `None` once the client has closed or broken the stream.
     pub async fn next_or_end(&mut self) -> Option<Q> {
         within(self.requests.message()).await.unwrap_or(None)
     }
 
     pub fn send(&self, response: R) {
-        // A client that has left does not receive it.
+        // The send fails if the client has disconnected, which is harmless.
         let _ = self.responses.send(Ok(response));
     }
 
-    /// Ends the stream like a leader that can't go on.
+    /// Ends the stream with an error status, as a leader does when it cannot continue.
     pub fn fail(self, failure: Failure) {
         self.responses.send(Err(failure.to_status())).unwrap();
     }
@@ -63,7 +63,7 @@ pub type Ingest = Session<IngestRequest, IngestResponse>;
 pub type Work = Session<WorkRequest, WorkResponse>;
 pub type Deliver = Session<DeliverRequest, DeliverResponse>;
 
-/// One watch, in the test's hands.
+/// The server side of one watch stream, driven by the test.
 pub struct Watching {
     pub request: WatchRequest,
     responses: mpsc::UnboundedSender<Result<WatchResponse, Status>>,
@@ -79,28 +79,30 @@ impl Watching {
     }
 }
 
-/// Answers of a node to calls and new streams.
+/// Settings that determine how the fake node responds to calls and new streams, and a record of the requests so far.
 #[derive(Default)]
 pub struct Script {
-    /// Failure of every call and every new stream.
+    /// If set, every call and every new stream fails with this error.
     pub refuses: Option<Failure>,
-    /// Failures of the next calls of the administrative service, each used once.
+    /// Errors for the next calls of the admin service. Each is used once, starting from the end.
     pub fails_once: Vec<Failure>,
     pub dedup_messages: u32,
     /// Number of calls and streams so far.
     pub calls: usize,
-    /// The `authorization` metadata of every request so far, played or not; empty if it had none.
+    /// The `authorization` metadata of every request so far, including requests for unimplemented calls. An empty
+    /// string stands for a request without the metadata.
     pub authorizations: Vec<String>,
-    /// Failure of every request that has this `authorization`.
+    /// Maps an `authorization` value to the error with which every request that carries the value fails.
     pub refuses_tokens: BTreeMap<String, Failure>,
-    /// Who has this `authorization`. Any other caller has no identity.
+    /// Maps an `authorization` value to the response of `GetCaller`. Any other caller has no identity.
     pub callers: BTreeMap<String, GetCallerResponse>,
-    /// Sorted names, each listed as a token and as a grant, two to a page.
+    /// Sorted names that `ListTokens` and `ListGrants` return, two per page.
     pub identities: Vec<String>,
     pub audit_page: ListAuditRowsResponse,
-    /// The `ordo-incarnation` metadata of its responses; none, like a node of version 0.1. It refuses nothing for it.
+    /// The `ordo-incarnation` metadata to attach to responses. `None` omits the metadata, as a node of version 0.1
+    /// does. The fake never refuses a request because of a mismatch.
     pub incarnation: Option<u32>,
-    /// The `ordo-incarnation` metadata of the last request; 1 if it had none.
+    /// The `ordo-incarnation` metadata of the last request, or 1 if that request had none.
     pub required_incarnation: u32,
 }
 
@@ -113,7 +115,7 @@ struct Services {
     watch: mpsc::UnboundedSender<Watching>,
 }
 
-/// A node on loopback. Dropping it ends it, connections included.
+/// A fake node that listens on loopback. Dropping it stops the server and closes all connections.
 pub struct Node {
     pub address: String,
     script: Arc<Mutex<Script>>,
@@ -175,7 +177,7 @@ impl Node {
         }
     }
 
-    /// Creates a client that knows this node.
+    /// Creates a client with this node as the only address.
     pub fn cluster(&self) -> Cluster {
         Cluster::connect([self.address.clone()]).unwrap()
     }
@@ -220,7 +222,7 @@ impl Services {
         }
     }
 
-    /// The page of identities after `after`, and whether there are more.
+    /// Returns the page of identities that follows `after`, and whether more pages exist.
     fn identities(&self, after: &str) -> (Vec<String>, bool) {
         let script = self.script.lock().unwrap();
         let mut rest = script
@@ -340,7 +342,8 @@ impl WatchService for Services {
     }
 }
 
-/// Implements the lists of the access service, and the calls that these tests do not make.
+/// Implements `AccessService` with `get_caller`, `list_tokens` and `list_grants`, and returns `UNIMPLEMENTED` for the
+/// calls that are passed to the macro.
 macro_rules! unused_access {
     ($($name:ident $request:ty => $response:ty;)*) => {
         #[tonic::async_trait]
@@ -394,7 +397,8 @@ unused_access! {
     set_audit_retention SetAuditRetentionRequest => SetAuditRetentionResponse;
 }
 
-/// Implements the calls that these tests do not make.
+/// Implements `AdminService` with the three calls that the tests use, and returns `UNIMPLEMENTED` for the calls that
+/// are passed to the macro.
 macro_rules! unused {
     ($($name:ident $request:ty => $response:ty;)*) => {
         #[tonic::async_trait]

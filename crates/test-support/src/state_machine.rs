@@ -1,5 +1,5 @@
-//! Helpers for tests of the state machine: a store made of a map, a naive model, a bench that runs them all in
-//! lockstep, and a small language for scenarios.
+//! Helpers for tests of the state machine: a map-backed store, a naive reference model, a test bench that runs them in
+//! lockstep with the real state machine, and a small scenario language.
 
 pub mod bench;
 pub mod chains;

@@ -1,5 +1,5 @@
-//! The log of a busy cluster: messages on their way through stages to a consumer. The benchmarks of apply, log
-//! entries and the state store use it.
+//! Generates the log of a busy cluster, in which messages pass through stages to a consumer. Used by the benchmarks of
+//! apply, the entry codec and the state store.
 
 use crate::commands::{self, ack, completed_for, grant, message};
 use ordo_core::{
@@ -8,11 +8,12 @@ use ordo_core::{
 };
 use uuid::Uuid;
 
-/// Commands in an entry. With this payload the ingests fill one, which the proposer ends at 32 KiB.
+/// The number of commands per entry. With `PAYLOAD`, this many ingests just fill an entry, which the proposer limits to
+/// 32 KiB.
 pub const MESSAGES: u64 = 100;
 const PAYLOAD: &[u8] = &[b'x'; 250];
 
-/// Generates the log's entries. The index of each is the `n` of its position, and none of its commands is refused.
+/// A generator of log entries. Each entry's log index equals the `n` of its position, and no command is ever refused.
 pub struct Traffic {
     interfaces: u64,
     stages: u8,
@@ -22,8 +23,8 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Traffic over so many interfaces with so many stages each, and the entry that creates them and grants their
-    /// destinations.
+    /// Creates a generator for `interfaces` interfaces with `stages` stages each. Also returns the first entry, which
+    /// creates the interfaces and grants their destinations.
     pub fn over(interfaces: u64, stages: u8) -> (Self, Entry) {
         let mut traffic = Self {
             interfaces,
@@ -36,8 +37,8 @@ impl Traffic {
         (traffic, first)
     }
 
-    /// The whole life of the next [`MESSAGES`], which go to the interfaces in turn: the entry in which they are
-    /// ingested, one for each stage that completes them, and the one in which they are acknowledged.
+    /// Returns the entries for the whole lifecycle of the next [`MESSAGES`] messages, spread round-robin over the
+    /// interfaces: one entry that ingests them, one per stage that completes them, and one that acknowledges them.
     pub fn lives(&mut self) -> Vec<Entry> {
         let interfaces = self.interfaces;
         let stages = self.stages;
@@ -66,7 +67,7 @@ impl Traffic {
     }
 }
 
-/// As scattered as random ids, and the same in every run.
+/// Derives a deterministic UUID from `n` that is distributed like a random one.
 fn id(n: u64) -> Uuid {
     let scattered = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     Uuid::from_u64_pair(scattered, n)

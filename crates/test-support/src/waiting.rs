@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// Time that a test waits for a condition before it fails. It is far longer than anything takes, since machines are
-/// shared; nothing is ever measured against it.
+/// How long a test waits for a condition before failing. The limit is very generous because machines are shared, and is
+/// never used to check performance.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The longest pause after a quick attempt.
+/// The maximum pause between quick attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// The longest pause after a slow attempt, such as one that starts a process.
+/// The maximum pause after a slow attempt, such as one that starts a process.
 const SLOW_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Repeats `attempt` until it succeeds. After `limit`, returns the error of one more attempt.
+/// Repeats `attempt` with exponential backoff until it succeeds. Once `limit` has passed, returns the result of one
+/// last attempt.
 pub async fn retry<T, E>(
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
@@ -23,7 +24,7 @@ pub async fn retry<T, E>(
     loop {
         let started = Instant::now();
         match attempt().await {
-            // Slow attempts get a fifth of the time, or they would take the CPU from what they wait for.
+            // Pause four times as long as a slow attempt took, so that polling does not starve the awaited work of CPU.
             Err(_) if started < deadline => {
                 sleep(pause.max((started.elapsed() * 4).min(SLOW_PAUSE_MAX))).await
             }
@@ -33,14 +34,15 @@ pub async fn retry<T, E>(
     }
 }
 
-/// Polls `condition` until it returns a value; panics with `what` if it returns none within [`PATIENCE`].
+/// Polls `condition` until it returns `Some`, and returns the value. Panics with the description `what` if that does
+/// not happen within [`PATIENCE`].
 pub async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
     retry(PATIENCE, async || condition().await.ok_or(()))
         .await
         .unwrap_or_else(|()| panic!("waited {PATIENCE:?} for: {what}"))
 }
 
-/// Like [`eventually`], for a condition that needs neither waiting nor a value.
+/// Like [`eventually`], but for a synchronous condition that returns a `bool`.
 pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     eventually(what, async || holds().then_some(())).await;
 }

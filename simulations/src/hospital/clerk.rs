@@ -1,4 +1,4 @@
-//! The operator, who holds and cancels, and checks that this takes effect.
+//! The hospital's operator, who holds destinations and cancels messages, and checks that both take effect.
 
 use super::flow::check_flow;
 use super::judge::judge;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const DESTINATION: &str = "default";
-/// A second destination, from which the checks learn what was stored.
+/// The name of a second destination, from which the checks read the messages that the cluster stored.
 pub(super) const COPY: &str = "copy";
 
 pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
@@ -29,7 +29,7 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
     };
     for name in (0..WARDS).map(interface_of).chain(["results".to_owned()]) {
         while admin.get_interface(&name).await.is_err() {
-            // The next look shows whether it exists.
+            // Ignore errors: the next iteration checks whether the interface exists.
             let _ = admin.create_interface(&name, config.clone()).await;
             hospital.pause(50..100).await;
         }
@@ -39,7 +39,7 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
     while hospital.phase.get() == Phase::Faults {
         hospital.pause(0..4_000).await;
         let ward = hospital.draw(0..WARDS as u64) as usize;
-        // Faults may keep any call from succeeding. `drain` ends the holds that are left.
+        // Ignore errors, since faults can make any call fail. `drain` ends any remaining holds.
         let _ = hold(&hospital, &admin, ward).await;
     }
     until(|| hospital.are_wards_done.get()).await;
@@ -52,7 +52,7 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
         drain(&hospital, &admin).await;
     }
     judge(&hospital, &cluster).await?;
-    // A laboratory that serves few connections makes wards wait by itself.
+    // Skip the flow checks if the laboratory limits its connections, because that alone makes wards wait.
     if !hospital.plan.lab.serves_few {
         check_flow(&hospital, &cluster).await?;
     }
@@ -119,7 +119,7 @@ async fn cancel(
     admin.cancel_message(request).await.map(drop)
 }
 
-/// Ends all holds until nothing has been left to do for a while.
+/// Ends all holds, and returns once everything has been delivered and filed in four consecutive polls.
 async fn drain(hospital: &Hospital, admin: &Admin) {
     let mut quiet_looks = 0;
     while quiet_looks < 4 {
@@ -130,7 +130,7 @@ async fn drain(hospital: &Hospital, admin: &Admin) {
         for interface in interfaces {
             let state = &interface.destinations[0];
             is_quiet &= state.checkpoint == interface.last_sequence && !state.holder.is_empty();
-            // The next look shows whether these have worked.
+            // Ignore errors: the next poll shows whether the hold has ended.
             if state.operator_hold.is_some() {
                 let _ = admin
                     .end_delivery_hold(&interface.name, DESTINATION, None)
@@ -145,7 +145,8 @@ async fn drain(hospital: &Hospital, admin: &Admin) {
     }
 }
 
-/// The laboratory ignores an order of each of two wards. That stops no third one, the status says so, and a cancel ends it.
+/// Sends a lab order that the laboratory ignores for each of two wards. Checks that a third ward is not blocked, that
+/// the status names the cause, and that cancelling the ignored orders resumes delivery.
 async fn send_ignored(hospital: &Hospital, cluster: &Cluster) -> turmoil::Result {
     let admin = cluster.admin();
     let producer = cluster.producer().start()?;
@@ -184,7 +185,8 @@ async fn send_ignored(hospital: &Hospital, cluster: &Cluster) -> turmoil::Result
     for (ward, accepted) in ignored.iter().enumerate() {
         cancel(hospital, &admin, ward, accepted.sequence).await?;
     }
-    // The silent connection is replaced, so replies that are still owed for earlier orders are waited for.
+    // The gateway replaces the silent connection, and may first wait up to `affinity_ms` for outstanding replies to
+    // earlier orders.
     let state = admin
         .get_interface(&interface_of(0))
         .await?

@@ -1,5 +1,6 @@
-//! The gateway never makes a healthy laboratory wait. Once the faults are over, and across one planned change and a restart
-//! of the gateways, orders are filed at the laboratory's own speed, wards take turns, and the status has no new problem.
+//! Checks that the gateway never keeps a healthy laboratory waiting. After the faults, and across one planned change
+//! and a restart of the gateways, orders must be filed at the laboratory's own speed, wards must be served fairly, and
+//! the status must show no new problem.
 
 use super::lab::FILING_MS_MAX;
 use super::link::SLOW_BYTES_PER_MS;
@@ -11,13 +12,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The orders of each of two backlogs.
+/// The number of lab orders in each of the two wards' backlogs.
 const BACKLOG: u64 = 10;
-/// What an order may take beside the laboratory's time: the silence that settles it, round trips, and commits.
+/// The time allowed per lab order on top of the laboratory's filing time: the wait for an optional reply, round trips
+/// and commits.
 const OVERHEAD_MS: u64 = SILENCE_MS + 300;
-/// The longest pause: one wait for a reply that may not come. It is well below `affinity_ms`.
+/// The maximum time between two filed orders, which allows for one wait for a reply that never comes. This is well
+/// below `affinity_ms`.
 const PAUSE_MS_MAX: u64 = 10 * SILENCE_MS + 1_500;
-/// Time that a large order takes on the slow link, which is more than `ack_ms`.
+/// The time that a large lab order takes on the slow link, which exceeds `ack_ms`.
 const LARGE_MS: u64 = 5_000;
 const LOST: Order = (0, 1_500);
 
@@ -34,7 +37,7 @@ pub(super) async fn check_flow(hospital: &Hospital, cluster: &Cluster) -> turmoi
     };
     let change = hospital.plan.change;
     if hospital.plan.loses_packets {
-        // The faults may have left connections half open.
+        // Restart the gateways, because the faults may have left connections half open.
         flow.restart_gateways().await;
     }
     let mut allowed = problems(&admin).await?;
@@ -56,7 +59,8 @@ pub(super) async fn check_flow(hospital: &Hospital, cluster: &Cluster) -> turmoi
         Change::DeadConnections => {
             flow.carry_backlogs(1_600, 0).await?;
             hospital.lab.dead_through.set(hospital.lab.accepted.get());
-            // No sender can tell the first dead connection from a slow laboratory.
+            // Allow for one reply timeout, because a sender cannot tell the first dead connection from a slow
+            // laboratory.
             extra_ms = ACK_MS_MAX;
         }
         Change::Move { .. } | Change::Archive | Change::SlowLink => {
@@ -97,11 +101,12 @@ pub(super) async fn check_flow(hospital: &Hospital, cluster: &Cluster) -> turmoi
     Ok(())
 }
 
-/// The counts of the problems at the gateways' destinations.
+/// Counts the problems in the cluster's status, by kind and destination name.
 async fn problems(admin: &Admin) -> Result<BTreeMap<(ProblemKind, String), u64>, CallError> {
     let mut counts = BTreeMap::new();
     for problem in admin.list_problems(Default::default()).await?.problems {
-        // Nothing reads the laboratory's replies, and without an archive nothing reads the copies.
+        // A missing consumer is expected: nothing consumes the laboratory's replies or, without an archive, the `copy`
+        // destination.
         if problem.kind() != ProblemKind::NoConsumer {
             *counts
                 .entry((problem.kind(), problem.destination))
@@ -151,7 +156,8 @@ impl Flow<'_> {
         .await;
     }
 
-    /// Sends backlogs of two wards and then one order of a third, all numbered from `first`, and watches them being filed.
+    /// Sends a backlog for each of two wards and then one order for a third, all numbered from `first`. Checks that the
+    /// orders are filed promptly, fairly and in order. `extra_ms` is an additional allowance for delays.
     async fn carry_backlogs(&self, first: u64, extra_ms: u64) -> turmoil::Result {
         let hospital = self.hospital;
         let filed = |ward: usize| -> Vec<u64> {
@@ -209,7 +215,7 @@ impl Flow<'_> {
                 (ward, filed(ward)),
             );
         }
-        // The last answers are stored, and the last replies are under way.
+        // Let the last answers be committed and the last replies arrive.
         sleep(Duration::from_millis(OVERHEAD_MS)).await;
         Ok(())
     }

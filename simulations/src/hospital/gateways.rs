@@ -1,4 +1,4 @@
-//! The real gateway on the simulated network.
+//! Runs the real HL7 gateway on the simulated network.
 
 use super::link;
 use super::plan::Change;
@@ -33,7 +33,8 @@ pub(super) async fn run(hospital: Rc<Hospital>, at: usize) -> turmoil::Result {
     }
 }
 
-/// The simulated TCP neither acknowledges nor retransmits, so it is taken to deliver at once.
+/// TCP controls for the simulated network. Turmoil's TCP has no acknowledgments or retransmissions, so all written data
+/// is reported as acknowledged.
 struct SimTcp;
 
 impl TcpControl for SimTcp {

@@ -1,4 +1,4 @@
-//! Compares what the cluster says of each order with what the wards sent and the laboratory filed.
+//! Compares the cluster's record of each lab order with what the wards sent and what the laboratory filed.
 
 use super::clerk::COPY;
 use super::plan::{ACK_MS_MAX, IGNORED, Manner, Route, order_in};
@@ -11,7 +11,7 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
     let admin = cluster.admin();
     let consumer = cluster.consumer().start()?;
     if matches!(hospital.plan.lab.manner, Manner::CommitsFirst(_)) {
-        // Every missing reply is overdue by then.
+        // Wait until every missing reply is overdue.
         tokio::time::sleep(Duration::from_millis(ACK_MS_MAX)).await;
     }
     let interfaces = admin.all_interfaces("in/").await?;
@@ -35,7 +35,8 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             copy.ack();
             let start = hospital.unasked.borrow().get(&order).copied();
             if start < latest_start {
-                // The network has held back the last packet of a gateway that has ended. Only a reply would order the two.
+                // The network delayed the last packet of an earlier gateway process until after a later order. The ward
+                // asked for no reply, so no order between the two is guaranteed. Exclude this order from the checks.
                 filed.retain(|number| *number != order.1);
                 arrived.retain(|number| *number != order.1);
             } else {
@@ -48,14 +49,16 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
                 .results
                 .remove(0);
             if result.state() == DeliveryState::Cancelled {
-                // Any other order may have been begun while its cancellation was on its way into the log.
+                // Require a counted send only for the ignored order. The gateway may have begun to send any other order
+                // while the cancellation was being committed.
                 let has_arrived = arrived.contains(&order.1) && order.1 == IGNORED;
                 hospital.check(
                     "every_copy_is_counted",
                     !has_arrived || result.times_sent > 0,
                     (order, &result),
                 );
-                // Nothing waits for a message that was canceled while it was under way.
+                // Later orders do not wait for one that was cancelled in flight, so exclude it from the check of the
+                // filing order.
                 has_cancels = true;
                 filed.retain(|number| *number != order.1);
                 continue;
@@ -63,7 +66,8 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             let is_reported = if hospital.plan.is_ambiguous() {
                 states.iter().any(is_flagged)
             } else if hospital.plan.lab.manner == Manner::CommitsFirst(Route::Own) {
-                // A reply that a listener has committed cannot be lost. If it is resent and names no ward, it is unmatched.
+                // A reply that a gateway's listener has committed cannot be lost. But a resent reply that names no ward
+                // counts as unmatched.
                 !hospital.plan.addresses_replies && states[ward].unmatched_rejections > 0
             } else {
                 states[ward].overdue_replies > 0
@@ -106,7 +110,8 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
     Ok(())
 }
 
-/// `is_reported` says that the status has a problem which may stand for a lost reply to this order.
+/// Checks the cluster's `result` for one lab order against the laboratory's record. `is_reported` is true if the status
+/// shows a problem that could account for a lost reply to this order.
 fn judge_order(hospital: &Hospital, order: Order, result: &DeliveryResult, is_reported: bool) {
     let (ward, number) = order;
     let lab = &hospital.lab;
@@ -123,7 +128,8 @@ fn judge_order(hospital: &Hospital, order: Order, result: &DeliveryResult, is_re
         copies <= result.times_sent as usize,
     );
     let shows_rejected = result.reply() == ReplyKind::Rejected;
-    // Guarantee 21 names this as a case that no sender can prevent.
+    // Excuse replies that look exactly like another order's. Guarantee 21 lists this as a case that no sender can
+    // prevent.
     let is_confusable = lab.confusable.borrow().contains(&number);
     if lab.rejected.borrow().contains(&order) {
         check(

@@ -1,5 +1,6 @@
-//! The laboratory, a second one and an archive. The laboratory does nothing that the guarantees list as beyond any sender: it drops what it has not read of an
-//! abandoned connection, and files what it has committed within `affinity_ms`.
+//! The simulated receivers: a laboratory, a second laboratory and an archive. The laboratory avoids the behaviors that
+//! the guarantees list as beyond any sender's control: it drops unread data of an abandoned connection, and files
+//! committed orders within `affinity_ms`.
 
 use super::plan::{Filing, Habits, IGNORED, Manner, Route, UNASKED, mode_in, order_in};
 use super::wards::send_until_accepted;
@@ -23,38 +24,38 @@ use turmoil::net::{TcpListener, TcpStream};
 
 pub(super) const FILING_MS_MAX: u64 = 200;
 const SERVED_FEW: usize = 2;
-/// Committed orders that may wait to be filed.
+/// The maximum number of committed orders that wait to be filed.
 const UNFILED_MAX: usize = 30;
 
 #[derive(Default)]
 pub struct Lab {
     pub is_hung: Cell<bool>,
-    /// Its database is down until then.
+    /// The simulated time until which the laboratory's database is down.
     pub down_until_ms: Cell<u64>,
-    /// It commits this order once without filing it.
+    /// An order that the laboratory will commit once without filing it.
     pub(super) loses: Cell<Option<Order>>,
-    /// The connections through this number carry nothing any more.
+    /// Connections numbered up to and including this one silently drop everything that arrives.
     pub(super) dead_through: Cell<u64>,
     pub(super) accepted: Cell<u64>,
-    /// The connections to the second laboratory.
+    /// The numbers of the connections to the second laboratory.
     of_second: RefCell<BTreeSet<u64>>,
-    /// The queue of a laboratory that files in the order of its commits.
+    /// The lock that serializes filing if the laboratory files orders in commit order.
     queue: Rc<Mutex<()>>,
-    /// The replies to write on each open connection.
+    /// The channel for writing replies to each open connection, keyed by connection number.
     links: RefCell<BTreeMap<u64, mpsc::UnboundedSender<String>>>,
-    /// The numbers of each ward's orders, as they reached its machine.
+    /// For each ward, the order numbers in the sequence in which they reached the laboratory's machine.
     pub(super) arrived: RefCell<[Vec<u64>; WARDS]>,
     pub(super) filed: RefCell<[Vec<u64>; WARDS]>,
     pub(super) archived: RefCell<[Vec<u64>; WARDS]>,
     pub(super) rejected: RefCell<BTreeSet<Order>>,
-    /// The numbers of the orders that each connection has carried.
+    /// The orders that arrived on each connection, as (connection number, order number).
     carried: RefCell<BTreeSet<(u64, u64)>>,
-    /// The connections on which a reply has shown that it is for another connection's order.
+    /// The connections that have carried a reply which was recognizably for another connection's order.
     tangled: RefCell<BTreeSet<u64>>,
-    /// The numbers of the orders whose replies no gateway can tell apart.
+    /// The order numbers whose replies no gateway can attribute to the right ward.
     pub(super) confusable: RefCell<BTreeSet<u64>>,
     pub(super) unfiled: Cell<usize>,
-    /// Replies on connections of its own that no gateway has committed yet.
+    /// The number of replies that the laboratory sends over its own connections and that no gateway has committed yet.
     pub(super) uncommitted: Cell<usize>,
     /// Connections that began during the faults and have carried nothing. If a gateway is killed before its `connect`
     /// returns, turmoil sends neither FIN nor RST, so the laboratory's end stays open.
@@ -62,7 +63,7 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// The number of open connections, without those that may be half open.
+    /// Returns the number of open connections, excluding those that may be half open.
     pub fn connections(&self) -> usize {
         let unproven = self.unproven.borrow();
         self.links
@@ -72,7 +73,7 @@ impl Lab {
             .count()
     }
 
-    /// Ends all connections. What it has committed survives.
+    /// Simulates a restart of the laboratory, which closes all connections. Committed orders survive.
     pub fn restart(&self) {
         self.links.borrow_mut().clear();
     }
@@ -81,8 +82,9 @@ impl Lab {
         self.links.borrow_mut().remove(&link);
     }
 
-    /// Notes a reply that names no ward, and goes to a connection other than its order's. If that connection has carried
-    /// an order with the same control id, and nothing has shown yet that replies stray, the reply looks like that order's.
+    /// Records a reply that names no ward and is sent on a connection other than its order's. A gateway must mistake
+    /// the reply for another order's if that connection has carried the same control id and no earlier stray reply has
+    /// warned the gateway.
     fn note_stray_reply(&self, link: u64, number: u64) {
         if !self.carried.borrow().contains(&(link, number)) {
             self.tangled.borrow_mut().insert(link);
@@ -93,13 +95,13 @@ impl Lab {
 
     fn write(&self, link: u64, reply: String) {
         if let Some(replies) = self.links.borrow().get(&link) {
-            // The connection may be ending.
+            // The send fails if the connection is closing, which loses the reply.
             let _ = replies.send(reply);
         }
     }
 }
 
-/// An order, and its MSH-15 and MSH-16.
+/// A lab order that has arrived, with its acknowledgment mode (MSH-15 and MSH-16).
 type Arrival = (Order, String);
 
 pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
@@ -122,7 +124,8 @@ async fn listen(hospital: &Rc<Hospital>, port: u16) -> turmoil::Result {
     }
 }
 
-/// The operating system's part of a connection, which goes on while the laboratory hangs.
+/// Reads orders from a connection and writes replies to it. This models the operating system's socket buffers, so it
+/// continues while the laboratory application hangs.
 async fn carry(hospital: Rc<Hospital>, port: u16, link: u64, stream: TcpStream) {
     let lab = &hospital.lab;
     let (reply, mut replies) = mpsc::unbounded_channel();
@@ -176,7 +179,7 @@ async fn archive(hospital: &Hospital, stream: TcpStream) {
     while let Some(Ok(frame)) = connection.next().await {
         let order = order_in(&frame).expect("only orders are sent");
         hospital.lab.archived.borrow_mut()[order.0].push(order.1);
-        // The next read notices an end.
+        // Ignore errors: the next read detects a closed connection.
         let _ = connection.send(reply(hospital, order, "CA", "")).await;
     }
 }

@@ -1,4 +1,4 @@
-//! What lies between a gateway and the laboratory's connection: a slow link, or a planted bug.
+//! Wraps a gateway's connection to the laboratory, to simulate a slow link or a planted bug.
 
 use crate::bugs::{self, Bug};
 use futures_util::{SinkExt, StreamExt};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, copy, duplex, split};
 use tokio_util::codec::Framed;
 use turmoil::net::TcpStream;
 
-/// A slow link carries so many bytes in a millisecond.
+/// The bandwidth of a slow link, in bytes per millisecond.
 pub(super) const SLOW_BYTES_PER_MS: usize = 10;
 const BUFFER_BYTES: usize = 1_000;
 

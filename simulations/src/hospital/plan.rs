@@ -1,4 +1,4 @@
-//! What a seed decides about wards, laboratory and gateways, and the text of the orders.
+//! The seed's random choices for the wards, the laboratory and the gateways, and the text of the lab orders.
 
 use super::clerk::COPY;
 use super::{ARCHIVE_PORT, LAB, ORDERS_PORT, Order, RESULTS_PORT, SECOND_PORT, WARDS};
@@ -6,22 +6,23 @@ use crate::bugs::{self, Bug};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// MSH-15 and MSH-16 of a ward that wants no replies.
+/// The acknowledgment mode (MSH-15 and MSH-16) of a ward that wants no replies.
 pub(super) const UNASKED: &str = "NE|NE";
-/// The number of the order that the laboratory ignores.
+/// The order number of the lab orders that the laboratory never answers.
 pub(super) const IGNORED: u64 = 1_000;
 pub(super) const SILENCE_MS: u64 = 300;
 pub(super) const AFFINITY_MS: u64 = 8_000;
 pub(super) const ACK_MS_MAX: u64 = 20_000;
 
+/// When and how a receiver replies to a lab order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Manner {
     Always,
     AsRequested,
     Never,
-    /// It commits at once, and files and replies later.
+    /// The receiver commits (CA) at once. It files the order and sends the application reply later.
     CommitsFirst(Route),
-    /// It files and commits, and its application never replies.
+    /// The receiver files the order and commits (CA), but never sends an application reply.
     CommitsOnly,
 }
 
@@ -31,32 +32,34 @@ pub(super) struct Habits {
     pub(super) manner: Manner,
     pub(super) filing: Filing,
     pub(super) closes_after_each: bool,
-    /// It serves only two connections at a time, and closes idle ones.
+    /// Whether the receiver serves only two connections at a time, and closes idle ones.
     pub(super) serves_few: bool,
-    /// Time from filing an order to sending its reply to a listener.
+    /// The delay between filing an order and sending the reply to a gateway's listener.
     pub(super) reply_delay_ms: u64,
-    /// The configuration says how it replies.
+    /// Whether the gateway's configuration declares how the receiver replies. Otherwise the gateway must learn that.
     is_declared: bool,
 }
 
+/// The order in which a receiver files the lab orders that have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Filing {
     Concurrently,
-    /// One order after the other for each connection.
+    /// The orders of each connection are filed one at a time.
     ByConnection,
     InCommitOrder,
 }
 
-/// What happens once the faults are over.
+/// A planned change to the hospital, made after the faults have ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Change {
-    /// The first wards move to the second laboratory. If all do, that replaces the first.
+    /// The first `wards` wards move to the second laboratory. If all wards move, the second laboratory replaces the
+    /// first.
     Move { wards: usize, to: Habits },
-    /// Each order also goes to an archive, which commits it under the laboratory's name.
+    /// Each order also goes to an archive, whose commit replies carry the laboratory's name.
     Archive,
     /// The laboratory loses a committed order, which is sent again once its reply is overdue.
     Resend,
-    /// The idle connections die without a word.
+    /// The idle connections die silently, without FIN or RST.
     DeadConnections,
     /// The link is so slow that a large order takes longer than `ack_ms`.
     SlowLink,
@@ -109,7 +112,8 @@ impl Habits {
             Manner::Always => "replies = 'always'",
             Manner::AsRequested => "replies = 'as_requested'",
             Manner::Never => "replies = 'never'",
-            // Before its first reply, nothing else tells a new gateway that no reply was lost with a connection.
+            // Declare the filing order too. Until the first delayed reply arrives, a newly started gateway has no other
+            // way to know that no reply was lost with a connection.
             Manner::CommitsFirst(Route::Own) if self.reply_delay_ms > 0 => {
                 "application_replies = true\nfiles_in_commit_order = true"
             }
@@ -119,7 +123,8 @@ impl Habits {
     }
 }
 
-/// The connection on which an application reply comes.
+/// The connection on which the laboratory sends an application reply: the order's connection, the newest one, or its
+/// own connection to a gateway's listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Same,
@@ -129,14 +134,15 @@ pub(super) enum Route {
 
 #[derive(Debug)]
 pub struct HospitalPlan {
-    /// No fault is injected.
+    /// True if the run injects no faults.
     pub is_calm: bool,
-    /// Links to the laboratory are cut, which leaves connections half open.
+    /// Whether links to the laboratory get cut, which leaves connections half open.
     pub loses_packets: bool,
     pub(super) lab: Habits,
     pub(super) change: Change,
-    /// Its replies name the ward in MSH-6.
+    /// Whether the laboratory's replies name the ward in MSH-6.
     pub(super) addresses_replies: bool,
+    /// Whether all wards number their orders alike, so that control ids collide between wards.
     pub(super) count_alike: bool,
     pub(super) modes: [&'static str; WARDS],
     connections: &'static str,
@@ -199,7 +205,8 @@ impl HospitalPlan {
                 0 if matches!(manner, CommitsFirst(_)) && !is_concurrent => Change::Resend,
                 1 if manner == Always => Change::DeadConnections,
                 1 | 2 => Change::Archive,
-                // The slow link cannot pass on how a connection has ended.
+                // The slow link does not propagate how a connection ended, so avoid receivers that close after each
+                // order.
                 3 if !closes_after_each => Change::SlowLink,
                 _ => Change::Move {
                     wards: one_of(rng, &[1, WARDS]),
@@ -207,8 +214,9 @@ impl HospitalPlan {
                 },
             },
         };
-        // Without the setting, an unasked order may still be answered. Another ward's order with its control id then has to
-        // wait until their connection can be replaced.
+        // Unless `replies` is configured, the gateway must assume that an order which asked for no reply may still get
+        // one. Another ward's order with the same control id would then wait until their shared connection can be
+        // replaced.
         let may_have_one_connection = plan.connections == "'shared'" || plan.descriptors == 12;
         let mixes_modes = plan.modes.contains(&UNASKED) && plan.modes != [UNASKED; WARDS];
         plan.lab.is_declared |=
@@ -220,7 +228,7 @@ impl HospitalPlan {
         self.lab.answers_everything()
     }
 
-    /// The habits of the receiver at a port.
+    /// Returns the behavior of the receiver that listens on `port`.
     pub(super) fn habits_at(&self, port: u16) -> Habits {
         match (port, self.change) {
             (ARCHIVE_PORT, _) => Habits::ARCHIVE,
@@ -229,7 +237,7 @@ impl HospitalPlan {
         }
     }
 
-    /// A late reply may mean the orders of several wards.
+    /// Returns true if a late reply could refer to the orders of several wards.
     pub(super) fn is_ambiguous(&self) -> bool {
         self.count_alike && !self.addresses_replies
     }
@@ -251,8 +259,8 @@ impl HospitalPlan {
                 }
             );
         }
-        // Without the setting, such a laboratory is waited for only while its replies are matched in time.
-        // Two gateways that count ambiguous replies at once match neither.
+        // Without this setting, the gateway waits for such a laboratory only as long as replies are matched to orders
+        // in time. Faults can prevent that, and so can two gateways that count ambiguous replies concurrently.
         if habits.manner == Manner::CommitsFirst(Route::Own)
             && habits.filing == Filing::ByConnection
             && (!self.is_calm || self.is_ambiguous())
@@ -327,7 +335,7 @@ impl HospitalPlan {
         self.text_in(self.modes[order.0], order)
     }
 
-    /// `mode` is MSH-15 and MSH-16.
+    /// Returns the HL7 text of a lab order, with `mode` as MSH-15 and MSH-16.
     pub(super) fn text_in(&self, mode: &str, order: Order) -> String {
         let (ward, number) = order;
         let id = self.control_id(order);
@@ -343,7 +351,7 @@ pub(super) fn order_in(text: &[u8]) -> Option<Order> {
     Some((ward.parse().ok()?, number.split('\r').next()?.parse().ok()?))
 }
 
-/// MSH-15 and MSH-16 of an order.
+/// Extracts the acknowledgment mode (MSH-15 and MSH-16) from a lab order's text.
 pub(super) fn mode_in(text: &[u8]) -> Option<&str> {
     str::from_utf8(text)
         .ok()?

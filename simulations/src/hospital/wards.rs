@@ -1,4 +1,5 @@
-//! Senders. One that asks for replies resends through either gateway until it has one.
+//! The simulated wards, which send lab orders. A ward that asks for replies resends each order through either gateway
+//! until the order is accepted.
 
 use super::plan::{AFFINITY_MS, UNASKED};
 use super::{GATEWAYS, Hospital, ORDERS_PORT, Phase, WARDS, until};
@@ -23,7 +24,7 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
 async fn send_orders(hospital: &Hospital, ward: usize) {
     let mut number = 0;
     while hospital.phase.get() < Phase::Draining {
-        // The last ward's orders come just before or after its subscription ends as idle.
+        // The last ward pauses so that its orders arrive just before or after its subscription ends for being idle.
         let is_quiet = ward == WARDS - 1 && hospital.phase.get() == Phase::Faults;
         hospital
             .pause(if is_quiet {
@@ -37,7 +38,7 @@ async fn send_orders(hospital: &Hospital, ward: usize) {
             let text = hospital.plan.text((ward, number));
             if hospital.plan.modes[ward] == UNASKED {
                 let gateway = ward % GATEWAYS.len();
-                // It does not learn whether the order arrives.
+                // A ward that asks for no reply cannot tell whether the order arrived, so it ignores errors.
                 let _ = timeout(PATIENCE, write(gateway, ORDERS_PORT, &text)).await;
                 hospital
                     .unasked
@@ -60,7 +61,8 @@ async fn write(gateway: usize, port: u16, text: &str) -> Option<Framed<TcpStream
 
 pub(super) async fn send_until_accepted(hospital: &Hospital, port: u16, text: &str) {
     loop {
-        // Two gateways that count look-alike replies at once leave them overdue. Once the faults are over, one gets them all.
+        // When two gateways count identical-looking replies concurrently, the replies stay overdue. So after the
+        // faults, send everything to one gateway.
         let is_sticky = hospital.plan.is_ambiguous() && hospital.phase.get() >= Phase::Draining;
         let gateway = if is_sticky {
             0

@@ -1,4 +1,4 @@
-//! A hypervisor's snapshot of a machine's disk.
+//! Simulates a hypervisor's snapshot of a machine's disk, and reverting to it.
 
 use super::SimHost;
 use ordo_storage::engine::EngineFactory;
@@ -7,7 +7,7 @@ use ordo_test_support::{MemDisk, MemoryState};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Everything that a machine had written at one moment.
+/// A copy of everything that a machine had written at one moment.
 pub struct Image {
     disk: MemDisk,
     memory: MemoryState,
@@ -15,7 +15,7 @@ pub struct Image {
 }
 
 impl SimHost {
-    /// Copies the disk, whether or not the node runs.
+    /// Takes an image of the machine's disk, even while the node is running.
     pub(crate) fn image(&self) -> Image {
         let state = self.lock();
         Image {
@@ -25,7 +25,7 @@ impl SimHost {
         }
     }
 
-    /// Sets the disk of a machine that is off back to `image`.
+    /// Reverts the disk to `image`. The machine must be switched off.
     pub(crate) fn revert(&self, image: Image) {
         self.wipe();
         let mut state = self.lock();
@@ -38,7 +38,8 @@ impl SimHost {
         }
     }
 
-    /// The rows of the state and the later log entries, as text. This is what a recovery would keep.
+    /// Returns the state's rows and the unapplied log entries as lossy text, which the caller can search for payloads.
+    /// This is the data that a recovery would keep.
     pub(crate) fn contents(&self) -> anyhow::Result<String> {
         let image = self.image();
         let mut text = String::new();

@@ -1,4 +1,4 @@
-//! The site's producer and operator.
+//! The clerk, a client that acts as the site's producer and operator.
 
 use super::plan::{BUSIEST, Incident, name_of, number_of};
 use super::{Site, lock};
@@ -13,14 +13,14 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub enum Task {
     CreateInterfaces,
-    /// Sends a message to this interface.
+    /// Sends a message to the interface with this index.
     Send(usize),
-    /// Says that the messages of the burst are really bad.
+    /// Bypasses the circuit breaker for a burst, declaring that the messages themselves are bad.
     Bypass,
     ReadDeadLetters,
-    /// Checks that no problem is as severe as this.
+    /// Checks that the status has no problem of this severity or higher.
     CheckStatus(Severity),
-    /// Notes the messages that the status lists with a dependency.
+    /// Records which messages the status lists under its problems.
     ReadListed,
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
         };
         match task {
             Task::CreateInterfaces => create_interfaces(&site, &admin).await,
-            // The judge notices a message that was not accepted, because it is never done.
+            // Do not wait for the response. A message that is not accepted never finishes, which the checks detect.
             Task::Send(to) => drop(
                 producer
                     .enqueue(&name_of(to), message_for(&site, to))
@@ -51,7 +51,8 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
     }
 }
 
-/// The bad messages of the busiest interface have no key, so that they hold nothing.
+/// Builds a message for an interface. With final rejections, messages have a key, except on the first three interfaces.
+/// The busiest interface's bad messages therefore hold no key.
 fn message_for(site: &Site, interface: usize) -> Message {
     let message = Message::new("order");
     if site.plan.incident == Incident::FinalRejections && interface > BUSIEST {
@@ -120,7 +121,7 @@ async fn read_dead_letters(site: &Site, admin: &Admin) -> turmoil::Result {
 
 async fn check_status(site: &Site, admin: &Admin, severity: Severity) -> turmoil::Result {
     let status = admin.list_problems(ListProblemsRequest::default()).await?;
-    // The lone bad message with which a run begins is a dead letter.
+    // Ignore the dead letter of the lone bad message with which every run begins.
     let is_lone =
         |problem: &Problem| problem.kind() == ProblemKind::DeadLetters && problem.count == 1;
     let mut problems = status.problems.iter();

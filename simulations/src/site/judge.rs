@@ -1,5 +1,5 @@
-//! Checks the breaker's promises (guarantee 8) against the record of a run in which every message is done. It knows
-//! nothing of the breaker's state.
+//! Checks the circuit breaker's promises (guarantee 8) against the record of a run in which every message has finished.
+//! The checks do not look at the breaker's state.
 
 use super::Site;
 use super::plan::{
@@ -12,13 +12,13 @@ use std::ops::Range;
 
 const PROBE_MS: u64 = 15_000;
 const FLOW_MS: u64 = 30_000;
-/// Time in which something that nothing holds back is tried.
+/// The time within which a message must be tried if nothing holds it back.
 const PROMPT_MS: u64 = 1_000;
-/// Time in which a message uses up its attempts, with back-offs of about 1 and 2 s.
+/// The time within which a message uses up its attempts, with backoffs of about 1 and 2 s.
 const ATTEMPTS_MS: u64 = 6_000;
-/// Messages that a partial outage may reject. The promise is a mean of about 22, and this limit is for a single run.
+/// The maximum number of valid messages that a partial outage may reject in one run. The promise is a mean of about 22.
 const PARTIAL_REJECTIONS_MAX: usize = 44;
-/// Tries for each message of a burst. The promise is about 6.
+/// The maximum mean number of tries per message of a burst. The promise is about 6.
 const BURST_TRIES_MAX: usize = 7;
 
 const WHOLE: &str = "whole outages";
@@ -36,7 +36,7 @@ const BACKLOGS: &str = "backlogs with bad messages";
 const INVALID: &str = "final rejections of invalid messages";
 const LISTED: &str = "final rejections of valid messages";
 
-/// Events that a sweep must have seen to mean anything.
+/// The counters that must be nonzero after a full sweep of the outages scenario.
 pub(crate) const COVERAGE: &[&str] = &[
     WHOLE,
     PARTIAL,
@@ -60,12 +60,12 @@ struct Judge<'a> {
     notes: &'a Notes,
 }
 
-/// A try that did not pass, and the time of the next one.
+/// The interval between a message's failed try and the next try.
 #[derive(Debug)]
 struct Wait<'a> {
     message: &'a Message,
     from_ms: u64,
-    /// The end of the pause that the program asked for.
+    /// The end of the pause that the worker or consumer asked for.
     due_ms: u64,
     until_ms: u64,
 }
@@ -85,7 +85,7 @@ pub fn judge(site: &Site) {
     }
     for message in record.messages() {
         judge.ending(message);
-        // The messages of a batch wait for workers.
+        // Skip this check for a batch, whose messages must queue for free workers.
         if !matches!(site.plan.incident, Incident::Batch(_)) {
             judge.first_try(message);
         }
@@ -126,7 +126,7 @@ impl Judge<'_> {
         (0..times).for_each(|_| self.notes.count(what));
     }
 
-    /// The messages that need the dependency which breaks.
+    /// Returns the messages that use the breaking dependency, which are all but the bystander's.
     fn affected(&self) -> impl Iterator<Item = &Message> {
         self.record
             .messages()
@@ -149,7 +149,8 @@ impl Judge<'_> {
         self.recovery(outages[outages.len() - 1].end);
     }
 
-    /// A batch is finished without an operator, which the run has waited for, and its bad messages cost few tries.
+    /// Checks that a batch's bad messages cost few tries, and that any outage failed few messages. The run has already
+    /// checked that the batch finished without an operator.
     fn batch(&self, batch: Batch) {
         self.notes
             .count(if batch.is_backlog { BACKLOGS } else { BATCHES });
@@ -165,7 +166,8 @@ impl Judge<'_> {
         );
     }
 
-    /// A final rejection ends its message at once, and holds nothing. If the message is valid, the status lists it.
+    /// Checks that a final rejection ends its message at once and delays no other, and that the status lists every
+    /// valid message that was finally rejected.
     fn final_rejections(&self) {
         for message in self.affected().filter(|message| !message.is_bad()) {
             let took_ms = self.record.calm_ms(message.sent_ms, done_ms(message));
@@ -195,7 +197,8 @@ impl Judge<'_> {
         }
     }
 
-    /// An outage fails at most four messages, and on a busy site none, unless it rejects them.
+    /// Checks how many valid messages an outage failed. The basic limit is four, and on a busy site none unless the
+    /// outage rejects messages. Partial outages have higher limits.
     fn casualties(&self, outage: &Range<u64>) {
         let plan = self.plan;
         let is_partial = plan.incident == Incident::Partial;
@@ -235,8 +238,9 @@ impl Judge<'_> {
         );
     }
 
-    /// True if a message has failed while the outage's failing messages were fewer than five ahead of its passing ones.
-    /// The traffic is random, so in the first seconds far more than 30% can pass, and neither rule need hold.
+    /// Returns true if `message` failed while the outage's failed first tries outnumbered the successful ones by fewer
+    /// than five. Traffic is random, so far more than 30% can pass in the first seconds, and then neither of the
+    /// breaker's rules has to trigger.
     fn has_failed_early(&self, message: &Message, outage: &Range<u64>) -> bool {
         let until_ms = message.tries.last().map_or(0, |last| last.at_ms);
         let first_tries = self
@@ -249,7 +253,8 @@ impl Judge<'_> {
         failing.len() < passing.len() + FAILURES
     }
 
-    /// All waits, by their end. A reported outage suspends an interface, whose next try may be with another message.
+    /// Returns the intervals between each failed try and the next try, sorted by end. An "unavailable" result suspends
+    /// the whole interface, so the next try may then be with another message.
     fn waits(&self) -> Vec<Wait<'_>> {
         let mut waits = Vec::new();
         for message in self.affected() {
@@ -279,7 +284,8 @@ impl Judge<'_> {
         waits
     }
 
-    /// While nothing passes, the least recently tried message is probed every 15 s, and no other is tried again.
+    /// Checks the probes during a total outage: the least recently tried message is probed every 15 s, and no other
+    /// message is retried.
     fn probes(&self, outage: &Range<u64>) {
         let waits = self.waits();
         let mut failures: Vec<u64> = self
@@ -295,7 +301,8 @@ impl Judge<'_> {
         let Some(opened_ms) = failures.get(needed - 1) else {
             return;
         };
-        // The first probes come sooner, and the messages that failed first still have their own back-off.
+        // Allow time to reach the steady rate: the first probes come sooner, and the messages that failed first still
+        // follow their own backoff.
         let settling_ms = PROBE_MS + ATTEMPTS_MS + self.plan.after_ms;
         for (before, probe) in waits.iter().zip(waits.iter().skip(1)) {
             let at_ms = probe.until_ms;
@@ -332,7 +339,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Flow resumes within 30 s of the first message that passes, except behind a bad message.
+    /// Checks that waiting messages finish within 30 s of the first success after the outage, unless they are behind a
+    /// bad message.
     fn recovery(&self, ended_ms: u64) {
         let tries = self
             .affected()
@@ -362,7 +370,8 @@ impl Judge<'_> {
         }
     }
 
-    /// A burst costs few tries, delays no other interface, and ends when an operator says that it is really bad.
+    /// Checks that a burst of bad messages costs few tries, delays no other interface, and ends promptly once an
+    /// operator bypasses the breaker.
     fn burst(&self) {
         let burst = || self.affected().filter(|message| message.kind == Kind::Bad);
         let messages = burst().count();
@@ -416,7 +425,7 @@ impl Judge<'_> {
         self.check("every_message_ends_rightly", is_right, message);
     }
 
-    /// A message is tried at once if nothing of its own interface is ahead of it.
+    /// Checks that a message is tried promptly once no earlier message of its interface is ahead of it.
     fn first_try(&self, message: &Message) {
         let free_ms = self
             .earlier(message)
@@ -440,7 +449,7 @@ impl Judge<'_> {
             if failed.symptom.is_none() || self.record.may_be_lost(failed) {
                 continue;
             }
-            // Tries that were under way together share the pause of the first.
+            // Allow for one commit, because tries that were in flight together share the pause of the first.
             self.check(
                 "pauses_are_kept",
                 next.at_ms + COMMIT_MS >= failed.at_ms + failed.after_ms,
@@ -459,7 +468,7 @@ impl Judge<'_> {
         }
     }
 
-    /// A lone bad message fails as it does without a breaker.
+    /// Checks that a lone bad message fails just as it would without a circuit breaker.
     fn lone_bad(&self, message: &Message) {
         if !self.record.is_calm(message.sent_ms, done_ms(message)) {
             return;

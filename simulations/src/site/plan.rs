@@ -1,4 +1,4 @@
-//! What a seed decides about the site and its incident.
+//! The seed's random choices for the site and its incident.
 
 use crate::bugs::{self, Bug};
 use ordo_client::proto::{DestinationConfig, InterfaceConfig, OnReject, StageConfig};
@@ -6,22 +6,24 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use std::ops::Range;
 
-/// The interface that has a dependency of its own, which never breaks.
+/// The index of the bystander: the interface with a separate dependency, which never breaks.
 pub const BYSTANDER: usize = 0;
-/// The interface with `max_attempts = 1`.
+/// The index of the interface with `max_attempts = 1`.
 pub const ONE_ATTEMPT: usize = 1;
-/// The first of the ordinary interfaces. It is the busiest, and gets the bursts.
+/// The index of the first ordinary interface, which is the busiest and receives the bursts.
 pub const BUSIEST: usize = 2;
-/// The setting `breaker_failures`.
+/// The value of the setting `breaker_failures`.
 pub const FAILURES: usize = 5;
 pub const ATTEMPTS: u32 = 3;
 
+/// The kind of shared dependency that breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dependency {
     Stage,
-    /// The bystander has a stage of the same name, whose workers have another prefix.
+    /// A stage whose workers subscribe by interface prefix. The bystander has a stage of the same name under another
+    /// prefix.
     StageWithPrefix,
-    /// Two consumers name it, and one of them also serves the bystander.
+    /// A receiver that two consumers identify by name. One of these consumers also serves the bystander.
     NamedReceiver,
     UnnamedReceiver,
 }
@@ -38,15 +40,16 @@ pub enum Traffic {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {
-    /// Nothing passes.
+    /// A total outage, in which no message passes the dependency.
     Whole,
-    /// The 30% of the messages that are cached pass.
+    /// A partial outage, in which only the 30% of messages that are `Cached` pass.
     Partial,
     /// The dependency works, and one interface gets this many bad messages at once.
     Burst(usize),
-    /// A batch arrives at once, and nothing after it. Up to a tenth of its messages are bad.
+    /// A batch of messages arrives at once, with no traffic after it. Up to a tenth of the batch is bad.
     Batch(Batch),
-    /// Some messages are invalid, and their rejections are final. For a time, a faulty release rejects all messages.
+    /// Some messages are invalid, and their rejections are final. For a while, a faulty software release rejects all
+    /// messages.
     FinalRejections,
 }
 
@@ -54,22 +57,23 @@ pub enum Incident {
 pub struct Batch {
     pub messages: usize,
     pub layout: Layout,
-    /// The batch arrives during an outage, and so becomes a backlog.
+    /// Whether the batch arrives during an outage, and so becomes a backlog.
     pub is_backlog: bool,
-    /// The assignments that a worker takes at once.
+    /// The number of assignments that each worker processes concurrently.
     pub concurrency: u32,
-    /// The shortest and the longest time that a valid message takes.
+    /// The minimum and maximum processing time of a valid message.
     pub work_ms: (u64, u64),
-    /// The time that a bad one takes.
+    /// The processing time of a bad message.
     pub fail_ms: u64,
 }
 
-/// Where the bad messages of a batch are.
+/// The placement of the bad messages within a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// One in this many is bad, at random.
+    /// Each message is bad with a probability of one in this many.
     Scattered(u32),
-    /// A tenth of the batch is bad, beginning with this tenth. Only a stage can try the messages behind such a block.
+    /// The tenth of the batch with this index (0 to 9) is bad. Only used for stages, since a destination cannot try the
+    /// messages behind such a block.
     Block(usize),
 }
 
@@ -84,7 +88,8 @@ impl Batch {
         let is_scattered = matches!(layout, Layout::Scattered(_));
         let (work_ms, fail_ms) = match rng.random_range(0..3) {
             _ if !dependency.is_stage() || concurrency == 4 => ((0, 20), 0),
-            // Nothing passes after slow failures, and nothing passes for a while after quick ones.
+            // Two timings that resemble an outage: slow failures that arrive after all successes, and quick failures
+            // that arrive long before any success.
             0 if is_scattered => ((0, 400), 1_500),
             1 if is_scattered && concurrency > 64 => ((8_000, 12_000), 0),
             _ => ((0, 400), 0),
@@ -100,7 +105,7 @@ impl Batch {
     }
 }
 
-/// What a program says about a message that does not pass.
+/// The result that a worker or consumer gives for a message that does not pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Symptom {
     Retry,
@@ -115,14 +120,14 @@ pub struct Plan {
     pub incident: Incident,
     pub outage_symptom: Symptom,
     pub bad_symptom: Symptom,
-    /// The pause that programs ask for in an outage.
+    /// The pause that workers and consumers ask for during an outage.
     pub after_ms: u64,
     pub relapses: bool,
-    /// Traffic stops before the incident ends, so that no new message shows that the dependency works.
+    /// Whether traffic stops before the incident ends, so that no new message can show that the dependency works again.
     pub is_night: bool,
-    /// Some tries that begin just before the outage succeed after it has begun.
+    /// Whether some tries that begin just before the outage succeed only after the outage has begun.
     pub has_stragglers: bool,
-    /// Consumers pass on the receiver's replies.
+    /// Whether consumers attach the receiver's reply to their answers.
     pub has_replies: bool,
     pub has_elections: bool,
     pub has_restarts: bool,
@@ -189,7 +194,7 @@ impl Plan {
         plan
     }
 
-    /// The ordinary interfaces.
+    /// Returns the indexes of the ordinary interfaces, which exclude `BYSTANDER` and `ONE_ATTEMPT`.
     pub fn interfaces(&self) -> Range<usize> {
         let count = match self.traffic {
             Traffic::Busy => 60,
@@ -199,7 +204,7 @@ impl Plan {
         BUSIEST..BUSIEST + count
     }
 
-    /// Mean time between two messages.
+    /// Returns the mean time between two ordinary messages.
     pub fn interval_ms(&self) -> u64 {
         match self.traffic {
             Traffic::Busy => 83,

@@ -1,4 +1,4 @@
-//! The site's workers and consumers. Like most programs, they do not know an outage from a bad message.
+//! The site's workers and consumers. Like most real programs, they cannot tell an outage from a bad message.
 
 use super::Site;
 use super::plan::{
@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const REASON: &str = "error 500";
-/// The pause that a consumer asks for after a bad message.
+/// The pause that a consumer asks for before a bad message is retried.
 const BAD_AFTER_MS: u64 = 200;
-/// Time before the outage in which stragglers begin.
+/// The period before an outage in which a try may become a straggler, which succeeds only after the outage has begun.
 const STRAGGLING_MS: u64 = 3_000;
 
 pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
@@ -49,7 +49,7 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
     Err(format!("a subscription ended: {:?}", tasks.next().await).into())
 }
 
-/// Starts a worker for the dependency of `interface`.
+/// Starts a worker for the stage that `interface` uses.
 fn start_worker(
     site: &Arc<Site>,
     cluster: &Cluster,
@@ -150,7 +150,7 @@ async fn receive(site: &Site, delivery: &Delivery) -> Answer {
     Answer::Ack
 }
 
-/// Gives a message to its dependency, and records the try.
+/// Simulates one call of the dependency for a message, and records the try.
 async fn try_message(
     site: &Site,
     interface: usize,

@@ -1,39 +1,40 @@
-//! What the site's programs did and saw. Times are simulated milliseconds.
+//! The record of what the site's workers and consumers did and observed. Times are in simulated milliseconds.
 
 use super::plan::{Symptom, name_of};
 use std::fmt;
 use std::ops::Range;
 
-/// Time in which a report or an answer is committed, unless a fault loses it.
+/// The time within which a report or an answer is committed, unless a fault loses it.
 pub const COMMIT_MS: u64 = 300;
-/// Time after an election or a consumer's crash in which the clients are back at work.
+/// The time within which clients resume work after an election or a consumer's crash.
 pub const DISTURBED_MS: u64 = 15_000;
 
+/// Determines how the dependency treats a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Valid,
-    /// It is valid, and passes in a partial outage.
+    /// A valid message that passes even during a partial outage.
     Cached,
-    /// Its stage filters it, without the help of what is broken.
+    /// A message that the stage filters out without using the broken dependency.
     Unwanted,
-    /// It never passes, and comes while its dependency has no other trouble.
+    /// A message that never passes, sent while the dependency is otherwise healthy.
     LoneBad,
-    /// It never passes, and comes in a burst or during an outage.
+    /// A message that never passes, sent in a burst or batch, or during an outage.
     Bad,
-    /// It is always rejected, and the rejection is final.
+    /// A message that is always rejected, with a final rejection.
     Invalid,
 }
 
-/// One call of a handler at the dependency.
+/// One attempt by a worker or consumer to pass a message to the dependency.
 #[derive(Clone, Copy, Debug)]
 pub struct Try {
     pub at_ms: u64,
-    /// `None` if the message passed or was filtered.
+    /// How the try failed, or `None` if the message passed or was filtered.
     pub symptom: Option<Symptom>,
-    /// The pause that the program asked for.
+    /// The pause that the worker or consumer asked for.
     pub after_ms: u64,
     pub worker: usize,
-    /// The delivery said that the message may have arrived before.
+    /// Whether the delivery was marked as a possible repeat.
     pub is_marked: bool,
 }
 
@@ -43,13 +44,13 @@ pub struct Message {
     pub kind: Kind,
     pub sent_ms: u64,
     pub tries: Vec<Try>,
-    /// The receiver has taken it.
+    /// Whether the receiver has accepted the message.
     pub is_filed: bool,
-    /// When the destination's checkpoint passed it.
+    /// The time at which the destination's checkpoint passed the message.
     pub done_ms: Option<u64>,
-    /// The attempts in its dead letter, if it has one.
+    /// The number of attempts in the message's dead letter, or `None` if there is no dead letter.
     pub failed_after: Option<u32>,
-    /// The status lists it among the failures of a dependency.
+    /// Whether the status lists the message among a dependency's failures.
     pub is_listed: bool,
 }
 
@@ -72,7 +73,7 @@ impl Message {
         matches!(self.kind, Kind::LoneBad | Kind::Bad)
     }
 
-    /// Each try but the last, with the one that followed it.
+    /// Returns each pair of consecutive tries.
     pub fn reruns(&self) -> impl Iterator<Item = (&Try, &Try)> {
         self.tries.iter().zip(self.tries.iter().skip(1))
     }
@@ -94,14 +95,14 @@ impl fmt::Debug for Message {
 
 #[derive(Default)]
 pub struct Record {
-    /// The messages of each interface, from sequence 1 on.
+    /// The messages of each interface, indexed by interface and then by sequence − 1.
     pub interfaces: Vec<Vec<Message>>,
     pub has_interfaces: bool,
-    /// A try that begins within one of these finds the dependency broken.
+    /// The periods of outage. A try that begins in one of them finds the dependency broken.
     pub outages: Vec<Range<u64>>,
     pub elections: Vec<u64>,
     pub restarts: Vec<u64>,
-    /// When an operator said that the messages of a burst are really bad.
+    /// The time at which the operator bypassed the circuit breaker for a burst.
     pub bypassed_ms: Option<u64>,
 }
 
@@ -121,13 +122,14 @@ impl Record {
         &mut self.interfaces[interface][sequence as usize - 1]
     }
 
-    /// A message that was sent by `sent_ms` and is not done.
+    /// Returns any message that was sent at or before `sent_ms` and has not finished.
     pub fn unfinished(&self, sent_ms: u64) -> Option<&Message> {
         self.messages()
             .find(|message| message.sent_ms <= sent_ms && message.done_ms.is_none())
     }
 
-    /// The periods in which a fault may delay messages and lose outcomes. They do not overlap.
+    /// Returns the periods in which an election or a restart may delay messages and lose outcomes. The periods do not
+    /// overlap.
     fn disturbances(&self) -> impl Iterator<Item = Range<u64>> {
         let faults = self.elections.iter().chain(&self.restarts);
         faults.map(|at_ms| at_ms - COMMIT_MS..at_ms + DISTURBED_MS)
@@ -138,13 +140,13 @@ impl Record {
             .all(|period| to_ms < period.start || period.end <= from_ms)
     }
 
-    /// The time between two moments, without disturbances.
+    /// Returns the time from `from_ms` to `to_ms`, minus the periods that elections or restarts disturbed.
     pub fn calm_ms(&self, from_ms: u64, to_ms: u64) -> u64 {
         let overlap = |it: Range<u64>| it.end.min(to_ms).saturating_sub(it.start.max(from_ms));
         to_ms.saturating_sub(from_ms + self.disturbances().map(overlap).sum::<u64>())
     }
 
-    /// Returns true if a fault may have kept the outcome of a try from the cluster.
+    /// Returns true if an election or a restart may have prevented the try's outcome from reaching the cluster.
     pub fn may_be_lost(&self, tried: &Try) -> bool {
         let mut faults = self.elections.iter().chain(&self.restarts);
         faults.any(|at_ms| at_ms.abs_diff(tried.at_ms) <= COMMIT_MS)

@@ -1,4 +1,4 @@
-//! Tells whether the cluster has recovered: one leader that serves, and nobody behind.
+//! Determines whether the cluster has converged: one leader is serving, and no voter lags behind.
 
 use super::World;
 use crate::sim_host::SimHost;
@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl<C> World<'_, C> {
-    /// The leader, as far as it is known.
+    /// Returns the host index of the running leader with the highest term, if there is one.
     pub(super) fn leader(&self) -> Option<usize> {
         self.leadership().map(|(_, at)| at)
     }
 
-    /// The term of that leader, and the leader.
+    /// Returns the (term, host index) of the running leader with the highest term, if there is one.
     pub(super) fn leadership(&self) -> Option<(u64, usize)> {
         let leaders = self.hosts.iter().enumerate().filter_map(|(at, host)| {
             if self.outside.contains(&at) {
@@ -30,7 +30,8 @@ impl<C> World<'_, C> {
         leaders.max()
     }
 
-    /// Returns true if there is one leader that serves, everybody follows it, and all have applied the same.
+    /// Returns true if a leader is serving with a quorum, no membership change is in progress, and every voter follows
+    /// that leader and has applied as much as the leader.
     pub(super) fn has_converged(&self) -> bool {
         let Some(leader) = self.leader() else {
             return false;
@@ -68,7 +69,7 @@ impl<C> World<'_, C> {
             })
     }
 
-    /// Describes the state of a cluster that has not converged.
+    /// Describes the state of every node, for the report of a violation.
     pub(super) fn why_not_converged(&self) -> String {
         let state = |host: &Arc<SimHost>| match host.running() {
             None => format!("{} does not run", host.name),

@@ -1,7 +1,8 @@
-//! A run in which the cluster is destroyed or loses its quorum, and an operator replaces it while the clients live on.
+//! The disaster scenario: the cluster is destroyed or loses its quorum, and an operator replaces it while the clients
+//! keep running.
 //!
-//! Each cluster has its own [`Watch`], since a restore begins another log. The machines are reused, so that old nodes
-//! and clients find a new cluster at the old addresses.
+//! Each cluster has its own [`ClusterChecker`], because a restore begins a new log. The machines are reused, so old
+//! nodes and clients find a new cluster at the old addresses.
 
 mod rescue;
 mod script;
@@ -29,11 +30,11 @@ use std::path::Path;
 use std::time::Duration;
 
 const VOTERS: usize = 3;
-/// Old nodes that keep their disks. Two voters are a quorum of the old cluster.
+/// The maximum number of old nodes that keep their disks and return later. Two voters are a quorum of the old cluster.
 const OLD_NODES_MAX: usize = 2;
-/// Time limit for everything that a run waits for without faults.
+/// The time limit for each wait while no faults are active.
 pub(super) const WITHIN_MS: u64 = 150_000;
-/// Pause between two listings of the bucket.
+/// The interval at which the bucket is listed while waiting for the archive.
 const LIST_MS: u64 = 250;
 
 pub(super) struct Disasters<'a> {
@@ -41,11 +42,11 @@ pub(super) struct Disasters<'a> {
     script: Script,
     mix: Mix,
     bucket: Bucket,
-    /// One for each of the world's hosts.
+    /// The controller of each of the world's hosts, by host index.
     machines: Vec<Machine>,
-    /// The present cluster's non-voting member.
+    /// The host index of the current cluster's learner, if there is one.
     learner: Option<usize>,
-    /// Longest time that a cluster took to converge.
+    /// The longest time that any of the run's clusters took to converge.
     healed_ms: u64,
 }
 
@@ -101,7 +102,8 @@ impl Disasters<'_> {
                 self.learner = Some(self.add_node(&[], Job::Learn));
             }
             let (directory, index) = self.settle()?;
-            // The drill cannot go on without its interfaces. Later clusters begin with them.
+            // The first restore must not go back before the drill's interfaces were created. Later clusters have the
+            // interfaces from the start.
             let earliest_index = if number == 0 { index } else { 0 };
             if number == 0 && self.script.has_gap {
                 self.cause_gap(&directory)?;
@@ -124,7 +126,8 @@ impl Disasters<'_> {
         Some(self.healed_ms)
     }
 
-    /// Adds two voters during the release and further faults. Then the old nodes run for a while.
+    /// Adds two voters while the restore holds are released and more faults are injected. Then runs the old nodes for a
+    /// while, to check that they do not disturb the new cluster.
     fn resume_service(&mut self, old_nodes: &[usize]) -> Option<()> {
         for _ in 1..VOTERS {
             self.add_node(old_nodes, Job::Join);
@@ -132,7 +135,7 @@ impl Disasters<'_> {
         self.inject_faults(0..4_000)?;
         self.heal();
         self.converge()?;
-        // From the release on, the clients know the new incarnation.
+        // Wait for the release of the restore holds, after which the clients know the new incarnation.
         self.wait_for_drill()?;
         if !old_nodes.is_empty() {
             self.world.notes.count(OLD_NODES);
@@ -140,7 +143,7 @@ impl Disasters<'_> {
                 self.world.switch_on(*at);
             }
             self.wait(2_000)?;
-            // Both make the clients look for a leader again.
+            // The transfer and the restart both make clients search for a leader again, so they may meet the old nodes.
             self.world.operator.send(Job::Transfer);
             self.world.workload.send(Step::RestartReceivers);
         }
@@ -177,7 +180,7 @@ impl Disasters<'_> {
         self.world.switch_off(at, down);
     }
 
-    /// Injects faults for a random time. They go on until [`Self::heal`].
+    /// Injects faults for a random duration from the range `ms`. Their effects may last until [`Self::heal`].
     fn inject_faults(&mut self, ms: Range<u64>) -> Option<()> {
         self.bucket.degrade();
         let mut left_ms = self.world.rng.random_range(ms);
@@ -205,7 +208,8 @@ impl Disasters<'_> {
         self.bucket.heal();
     }
 
-    /// Keeps the bucket down until all nodes have purged entries that it lacks, and waits for the record of the gap.
+    /// Causes a gap in the archive: keeps the bucket down until all nodes have purged unarchived entries, and then
+    /// waits until the gap is recorded.
     fn cause_gap(&mut self, directory: &ClusterDirectory) -> Option<()> {
         self.bucket.go_down(WITHIN_MS);
         self.wait_for_bucket("log_is_bounded", directory, |world, inventory| {
@@ -218,8 +222,8 @@ impl Disasters<'_> {
         Some(())
     }
 
-    /// Waits until the cluster has converged, and its index of that moment is on all members and can be restored.
-    /// Returns its directory in the bucket, and that index.
+    /// Waits until the cluster has converged, and until the index applied at that moment has reached all members and is
+    /// restorable. Returns the cluster's directory in the bucket, and that index.
     fn settle(&mut self) -> Option<(ClusterDirectory, u64)> {
         self.converge()?;
         let leader = self
@@ -237,7 +241,7 @@ impl Disasters<'_> {
         Some((directory, index))
     }
 
-    /// Reads the present cluster's archive, and compares it with the committed log.
+    /// Reads the current cluster's archive, and checks it against the committed log.
     fn check_archive(&self, directory: &ClusterDirectory) -> Option<Archive> {
         let notes = &self.world.notes;
         let watch = &self.world.watch;

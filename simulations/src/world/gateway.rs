@@ -1,4 +1,5 @@
-//! A run in which two gateways carry orders from wards to a laboratory, while faults hit them, the leader and the links.
+//! The gateway scenario: two gateways carry lab orders from wards to a laboratory, while faults hit the gateways, the
+//! leader and the links.
 
 use super::{World, machines, network};
 use crate::checker::Watch;
@@ -21,7 +22,7 @@ const FAULTS_MS: u64 = 30_000;
 const WITHIN_MS: u64 = 400_000;
 
 impl<C: Clients> World<'_, C> {
-    /// Three nodes with default timing, and the clients that `open` adds, given the nodes' names and a seed.
+    /// Creates a world of three nodes with default timing. `open` adds the clients, given the nodes' names and a seed.
     pub(super) fn with_clients(
         seed: u64,
         root: &Path,
@@ -51,7 +52,7 @@ impl World<'_, Rc<Hospital>> {
     pub(super) fn carry_orders(&mut self) -> Option<u64> {
         let hospital = Rc::clone(&self.workload);
         self.operator.send(Job::Init);
-        // A gateway has to see how the receiver replies before it can go by that.
+        // Warm up without faults, because a gateway must first observe how the receiver replies.
         self.run_until("orders_arrive", WITHIN_MS, |_| hospital.has_warmed_up())?;
         self.pass(2_000)?;
         hospital.phase.set(Phase::Faults);
@@ -103,7 +104,7 @@ impl World<'_, Rc<Hospital>> {
                 ms,
             }),
             5 => {
-                // The gateway's last answers are lost with both.
+                // Crash the leader and then a gateway, so that both lose the gateway's last answers.
                 self.inject(Fault::Crash {
                     who,
                     down: Down::PowerLost,
@@ -113,7 +114,8 @@ impl World<'_, Rc<Hospital>> {
                 self.inject(Fault::ClientCrash { down_ms: ms });
             }
             6 => hospital.restarts[at].notify_waiters(),
-            // What a receiver loses without a word, no sender can know.
+            // Spare a laboratory that does not reply to every order, because no sender can detect what such a receiver
+            // silently loses.
             _ if !hospital.plan.answers_everything() => {}
             7 if hospital.plan.loses_packets => {
                 self.notes.line(format_args!(

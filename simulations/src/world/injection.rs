@@ -1,4 +1,4 @@
-//! Injects the faults of a run, and ends them when their time is over.
+//! Injects faults into a run, and ends each one when its duration has passed.
 
 use super::{HEAL_AT_MS, LATENCY_MIN, World};
 use crate::faults::{Fault, Way, Who};
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// End of a fault.
+/// A scheduled action that ends a fault.
 pub(super) enum Action {
     Up(String),
     Uncut(u64),
@@ -30,8 +30,8 @@ impl<C: Clients> World<'_, C> {
         }
     }
 
-    /// Injects a fault; returns false if it does not apply: a node that is down can't crash, and no spare may be left
-    /// to add. Long because every kind of fault has its arm here.
+    /// Injects a fault. Returns false if the fault does not apply, for example because the node is already down or no
+    /// spare is left to add. The function is long because it has one arm per kind of fault.
     fn apply_fault(&mut self, fault: Fault) -> bool {
         match fault {
             Fault::Crash { who, down, down_ms } => {
@@ -115,7 +115,7 @@ impl<C: Clients> World<'_, C> {
                 let Some(context) = self.hosts[at].running() else {
                     return false;
                 };
-                // This only queues a message for consensus, so there is nothing to wait for.
+                // The trigger only queues a message for Raft, so polling the future once is enough.
                 let raft = context.raft.clone();
                 let asked = async move { drop(raft.trigger().snapshot().await) };
                 futures_util::FutureExt::now_or_never(asked);
@@ -137,7 +137,7 @@ impl<C: Clients> World<'_, C> {
         true
     }
 
-    /// Sets the latency between a node and `others`, for `ms`.
+    /// Sets the latency between the node at index `at` and the hosts in `others`, for `ms` milliseconds.
     pub(super) fn delay_links(&mut self, at: usize, others: Vec<String>, latency_ms: u64, ms: u64) {
         let name = self.hosts[at].name.clone();
         let others = others.into_iter().filter(|other| *other != name);
@@ -163,7 +163,7 @@ impl<C: Clients> World<'_, C> {
         }
     }
 
-    /// Indexes of nodes that were started as members, and not taken away.
+    /// Returns the host indexes of the nodes that belong to the current cluster: neither spare, removed nor outside.
     pub(super) fn members(&self) -> Vec<usize> {
         let all = 0..self.hosts.len();
         let others = [&self.spare, &self.gone, &self.outside];
@@ -171,7 +171,7 @@ impl<C: Clients> World<'_, C> {
             .collect()
     }
 
-    /// Takes down the nodes that a trap has killed, and restarts those that stopped by themselves.
+    /// Takes down the nodes that a trap has crashed or that stopped by themselves, and schedules their restarts.
     pub(super) fn look_at_nodes(&mut self) {
         for host in self.hosts.clone() {
             if self.down.contains(&host.name) {
@@ -186,7 +186,7 @@ impl<C: Clients> World<'_, C> {
         }
     }
 
-    /// Takes a node down; returns false if it was down already.
+    /// Crashes a node, and schedules its restart in `ms` milliseconds. Returns false if the node was already down.
     pub(super) fn take_down(&mut self, host: &Arc<SimHost>, down: Down, ms: u64) -> bool {
         if !self.down.insert(host.name.clone()) {
             return false;
@@ -263,7 +263,7 @@ impl<C: Clients> World<'_, C> {
         self.later(ms, Action::Uncut(cut));
     }
 
-    /// Applies all cuts to the network.
+    /// Updates the simulated network's partitions to match the active cuts and the hosts without power.
     fn connect(&mut self) {
         let mut wanted: BTreeSet<(String, String)> =
             self.cuts.values().flatten().cloned().collect();
@@ -317,7 +317,8 @@ impl<C: Clients> World<'_, C> {
         may
     }
 
-    /// Replaces one disk at a time: a quorum can't survive the loss of two disks out of three.
+    /// Wipes a random member's disk and has the operator add the node again. Replaces only one disk at a time, because
+    /// a quorum cannot survive the loss of two disks out of three. Returns false if the fault does not apply.
     fn replace(&mut self) -> bool {
         if !self.operator.is_done() {
             return false;

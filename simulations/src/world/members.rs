@@ -1,6 +1,7 @@
-//! A run in which disks are lost or reverted, one at a time.
+//! The members scenario, in which disks are lost or reverted, one at a time.
 //!
-//! The property is that an acknowledged message is delivered, or the status is critical and a node still has the message.
+//! The checked property is that every acknowledged message is delivered, or else the status is critical and some node
+//! still has the message.
 
 mod revert;
 mod slow_disks;
@@ -29,9 +30,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const VOTERS: usize = 3;
-/// Index of the machine that is started with the id of a running member.
+/// The index of the extra machine, which is started with the node id of a running member.
 const TWIN: usize = VOTERS;
-/// Time limit for everything that a run waits for without faults.
+/// The time limit for each wait while no faults are active.
 const WITHIN_MS: u64 = 60_000;
 
 const RESTORES: &str = "restores before replacements";
@@ -39,7 +40,7 @@ const RECOVERIES: &str = "recoveries before replacements";
 const RUNNING_REPLACED: &str = "replacements of a running member";
 const LEARNERS_REPLACED: &str = "replacements of a member that catches up";
 
-/// Events that a sweep must have seen to mean anything.
+/// The counters that must be nonzero after a full sweep of the members scenario.
 pub(crate) const COVERAGE: &[&str] = &[
     RESTORES,
     RECOVERIES,
@@ -53,7 +54,7 @@ pub(super) struct Members<'a> {
     pub(super) world: World<'a, Rc<Ledger>>,
     seed: u64,
     mix: Mix,
-    /// Only a run with a restore has backups. In the others, no repository can reveal a revert.
+    /// The bucket for backups, which only runs with a restore have. In other runs, no repository can reveal a revert.
     bucket: Option<Bucket>,
     machines: Vec<Machine>,
     /// Longest time that the cluster took to converge.
@@ -67,7 +68,7 @@ impl Members<'_> {
         let mut sim = network(seed, latency_max);
         let watch = Watch::new(notes.clone());
         let timing = RaftTiming {
-            // With few snapshots, a new node passes through old memberships.
+            // If snapshots are rare, a new node replays the log and passes through old memberships.
             snapshot_entries: if rng.random() {
                 100_000
             } else {
@@ -145,7 +146,8 @@ impl Members<'_> {
         Some(self.healed_ms)
     }
 
-    /// Replaces the cluster by a restore or a recovery, and adds the other nodes. Returns the first node.
+    /// Replaces the cluster through a restore or a recovery, and adds the other nodes again. Returns the host index of
+    /// the new cluster's first node.
     fn begin_anew(&mut self) -> Option<usize> {
         let world = &mut self.world;
         let first = world.pick(Who::Any);
@@ -177,12 +179,12 @@ impl Members<'_> {
                 .notes
                 .violation("restore_succeeds", format_args!("{error:#}"));
         }
-        // The scenario `disaster` checks what a restore may lose.
+        // Forget the acknowledged messages, because a restore may lose some. The disaster scenario checks those losses.
         world.workload.acknowledged.borrow_mut().clear();
         world.switch_on(first);
         self.restart_client(true);
         self.settle()?;
-        // A snapshot in which the first node is the only voter.
+        // Force a snapshot in which the first node is the only voter.
         self.purge_log()?;
         for at in (0..VOTERS).filter(|at| *at != first) {
             self.world.switch_on(at);
@@ -192,7 +194,7 @@ impl Members<'_> {
         Some(first)
     }
 
-    /// Replaces a member's disk amid other faults, and sometimes again while the new one catches up.
+    /// Replaces a member's disk amid other faults, and sometimes replaces it again while the node is catching up.
     fn replace(&mut self, at: usize) -> Option<()> {
         let host = self.world.hosts[at].clone();
         self.inject_faults(0..3)?;
@@ -220,7 +222,8 @@ impl Members<'_> {
         self.settle()
     }
 
-    /// Replaces a member whose process goes on running by a second machine, and then goes back to the first.
+    /// Replaces a member that is still running with a second machine that has the same node id, and then switches back
+    /// to the first machine.
     fn replace_running(&mut self) -> Option<()> {
         let world = &mut self.world;
         let who = if world.rng.random() {
@@ -244,7 +247,7 @@ impl Members<'_> {
         Some(())
     }
 
-    /// Starts a machine with an empty disk, for which the operator is to add it again.
+    /// Restarts a machine with an empty disk. The caller must have the operator add the node again.
     fn wipe(&mut self, at: usize) {
         let world = &mut self.world;
         world.notes.line(format_args!(
@@ -257,14 +260,14 @@ impl Members<'_> {
         world.switch_on(at);
     }
 
-    /// Has the leader drop its log, so that a node which is behind needs a snapshot.
+    /// Makes the leader take a snapshot and purge its log, so that a lagging node needs the snapshot.
     fn purge_log(&mut self) -> Option<()> {
         if let Some(leader) = self
             .world
             .leader()
             .and_then(|at| self.world.hosts[at].running())
         {
-            // These only queue messages for consensus.
+            // The triggers only queue messages for Raft, so polling each future once is enough.
             leader.raft.trigger().snapshot().now_or_never();
             self.world.pass(200)?;
             leader.raft.trigger().purge_log(u64::MAX).now_or_never();
@@ -303,7 +306,8 @@ impl Members<'_> {
         self.world.step()
     }
 
-    /// Waits for a pass that begins after the faults. A revert may lose the interface, so the producers stop before that.
+    /// Waits for a complete replay that began after the faults, and then stops the replaying producers. They must stop
+    /// before the revert, which may lose their interface.
     fn end_replays(&mut self) -> Option<()> {
         if self.world.workload.replays.replace(false) {
             let wanted = self.world.workload.replayed_passes.get() + 3;

@@ -1,5 +1,5 @@
-//! A run in which a [site](crate::site) has an outage, a burst or a batch with bad messages, or final rejections, between
-//! two lone bad messages, while leaders change and consumers restart.
+//! The outages scenario: a [site](crate::site) has an outage, a burst or batch with bad messages, or final rejections,
+//! while leaders change and consumers restart. A lone bad message is sent before and after the incident.
 
 use super::{TICK_MS, World};
 use crate::faults::{Fault, Who};
@@ -14,14 +14,15 @@ use ordo_client::proto::Severity;
 use rand::RngExt;
 use std::sync::Arc;
 
-/// Time limit for each phase. The judge has the limits that are promised.
+/// A generous time limit for each phase. The promised limits are checked separately, in `site::judge`.
 const WITHIN_MS: u64 = 400_000;
 /// Mean time between two faults during an incident.
 const FAULT_EVERY_MS: u64 = 40_000;
-/// Messages that must pass after an incident before a bad one counts as lone: the breaker lists so many failures.
+/// The number of messages that must pass after an incident before a bad message counts as lone. The circuit breaker
+/// remembers this many failures.
 const LISTED: usize = 20;
 
-/// What goes on while time passes.
+/// Selects whether ordinary traffic and faults occur while simulated time passes.
 #[derive(Clone, Copy)]
 struct Activity {
     traffic: bool,
@@ -42,7 +43,8 @@ const TROUBLED: Activity = Activity {
 };
 
 impl World<'_, Arc<Site>> {
-    /// Returns the time that the cluster took to converge, or `None` if a guarantee was broken.
+    /// Runs all phases of the outages scenario. Returns the time that the cluster took to converge, or `None` if a
+    /// check failed.
     pub(super) fn live_through_incident(&mut self) -> Option<u64> {
         let site = Arc::clone(&self.workload);
         self.operator.send(Job::Init);
@@ -82,7 +84,8 @@ impl World<'_, Arc<Site>> {
         let plan = &site.plan;
         let mut healthy_ms = 3_000;
         for relapse in 0..=u8::from(plan.relapses) {
-            // A busy second costs many times as much to simulate as a quiet one.
+            // Keep most outages on a busy site short, because a busy second costs much more to simulate than a quiet
+            // one.
             let longest_ms =
                 if relapse > 0 || (plan.traffic == Traffic::Busy && self.rng.random_ratio(5, 6)) {
                     40_000
@@ -98,7 +101,8 @@ impl World<'_, Arc<Site>> {
             self.go_on(healthy_ms + length_ms / 2, TROUBLED)?;
             site.send(BYSTANDER, Kind::LoneBad);
             site.send(ONE_ATTEMPT, Kind::Valid);
-            // Without other traffic, a bad message may be all that can be tried, and then it needs an operator.
+            // Send a bad message only if there is other traffic. Otherwise it might be the only available probe, and
+            // recovery would need an operator.
             if !plan.is_night && plan.traffic != Traffic::Single {
                 site.send(self.rng.random_range(plan.interfaces()), Kind::Bad);
             }
@@ -122,7 +126,8 @@ impl World<'_, Arc<Site>> {
         Some(())
     }
 
-    /// Sends a batch and nothing else, and watches the status until the batch is done and a minute has passed.
+    /// Sends a batch with no other traffic, and waits until the batch is done. Unless the batch is a backlog, also
+    /// checks that the status is never critical until a minute after that.
     fn finish_batch(&mut self, batch: Batch) -> Option<()> {
         let site = Arc::clone(&self.workload);
         let begun_ms = self.now_ms();
@@ -133,10 +138,12 @@ impl World<'_, Arc<Site>> {
         for number in 0..batch.messages {
             let interface = self.rng.random_range(site.plan.interfaces());
             let is_bad = match batch.layout {
-                // If the only head is bad when an outage ends, nothing can show that it has ended.
+                // Begin a backlog with valid messages. If the only head is bad when the outage ends, no probe can show
+                // the recovery.
                 _ if batch.is_backlog && number < 2 * FAILURES => false,
                 Layout::Block(tenth) => number * 10 / batch.messages == tenth,
-                // A destination cannot try what is behind its head, so it takes five bad messages in a row for an outage.
+                // Avoid five bad messages in a row. A destination cannot try messages behind its head, so it would
+                // mistake them for an outage.
                 Layout::Scattered(one_in) => {
                     self.rng.random_ratio(1, one_in) && bad_in_a_row[interface] < FAILURES - 1
                 }
@@ -162,11 +169,12 @@ impl World<'_, Arc<Site>> {
         self.finish_sent(IDLE)
     }
 
-    /// An ordinary period, which the status must not mention, and then a release that rejects everything.
+    /// Runs an ordinary period with some invalid messages, which must raise no warning, and then a faulty software
+    /// release that rejects everything.
     fn reject_finally(&mut self) -> Option<()> {
         let site = Arc::clone(&self.workload);
         for period in 0..4 {
-            // More invalid messages in a row than would open the breaker.
+            // Once, send more invalid messages in a row than it takes to open the circuit breaker.
             let invalid = if period == 2 { FAILURES + 1 } else { 2 };
             for _ in 0..invalid {
                 site.send(self.rng.random_range(site.plan.interfaces()), Kind::Invalid);
@@ -181,7 +189,7 @@ impl World<'_, Arc<Site>> {
         self.go_on(length_ms, TROUBLED)
     }
 
-    /// Sends valid messages one by one, and waits until they are done.
+    /// Sends valid messages one at a time, and waits for each to finish.
     fn pass_messages(&mut self, messages: usize) -> Option<()> {
         (0..messages).try_for_each(|_| {
             self.workload.send(BUSIEST, Kind::Valid);
@@ -196,7 +204,7 @@ impl World<'_, Arc<Site>> {
         self.step()
     }
 
-    /// Goes on until the messages that were sent so far are done.
+    /// Runs the simulation until all messages sent so far have finished.
     fn finish_sent(&mut self, activity: Activity) -> Option<()> {
         let begun_ms = self.now_ms();
         loop {
@@ -228,7 +236,7 @@ impl World<'_, Arc<Site>> {
         Some(())
     }
 
-    /// Draws whether something that happens every `mean_ms` on average happens in this tick.
+    /// Draws whether an event that occurs every `mean_ms` on average occurs in this tick.
     fn is_due(&mut self, mean_ms: u64) -> bool {
         self.rng.random_range(0..mean_ms) < TICK_MS
     }
@@ -246,7 +254,8 @@ impl World<'_, Arc<Site>> {
             Kind::Valid
         };
         self.workload.send(interface, kind);
-        // A filtered probe resumes a suspended stage, which the judge would take for a probe too many.
+        // Send no filtered messages if the outage is reported as "unavailable". A filtered probe resumes a suspended
+        // stage, which the checks would count as an excess probe.
         if plan.dependency.is_stage()
             && plan.outage_symptom != Symptom::Unavailable
             && self.rng.random_ratio(1, 10)

@@ -1,7 +1,8 @@
-//! Partial faults that last, and the liveness that is required while they do.
+//! The partial scenario: long-lasting partial faults, and the liveness that is required during them.
 //!
 //! A majority of the nodes and the links between them stay healthy, as in TigerBeetle's simulator. Deliveries must then
-//! go on, after a bounded number of elections. Where every node has the fault, the leader must report it instead.
+//! continue after a bounded number of elections. If every node has the fault, no node may report itself as ready
+//! instead.
 
 use super::World;
 use crate::faults::Way;
@@ -12,18 +13,18 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
 
-/// Longest time from sending a message until its delivery, or until a problem is reported.
+/// The maximum time from sending a message until it is delivered, or until the nodes report a problem.
 pub(super) const RESUMED_WITHIN_MS: u64 = 30_000;
-/// Duration of a fault.
+/// The duration of each partial fault.
 const LASTS_MS: u64 = RESUMED_WITHIN_MS + 5_000;
-/// Faults in a run. The second one meets the backoff from the first.
+/// The number of successive faults in a run. The second one begins while backoffs from the first are still in effect.
 const ROUNDS: usize = 2;
-/// Most new leaders during one fault.
+/// The maximum number of leader changes that one fault may cause.
 const ELECTIONS_MAX: usize = 3;
 /// Duration of a stall of all disks that must not cause an election.
 const SHARED_STALL_MS: u64 = 2_000;
 
-/// Events that a sweep must have seen.
+/// The counters that must be nonzero after a full sweep of the partial scenario.
 pub const COVERAGE: &[&str] = &[
     "fault: hung disks",
     "fault: very slow disks",
@@ -34,6 +35,7 @@ pub const COVERAGE: &[&str] = &[
     "faults of all nodes",
 ];
 
+/// A long-lasting fault of one node.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Partial {
     HungDisk,
@@ -45,7 +47,7 @@ pub(super) enum Partial {
 }
 
 impl World<'_, Workload> {
-    /// Injects the faults, one after the other.
+    /// Stalls all disks briefly, and then injects `ROUNDS` partial faults, letting the cluster recover before each.
     pub(super) fn inject_partial_faults(&mut self) -> Option<()> {
         self.recover()?;
         self.stall_all_disks()?;
@@ -63,7 +65,7 @@ impl World<'_, Workload> {
         (0..self.hosts.len()).for_each(|at| self.switch_on(at));
     }
 
-    /// Runs until the cluster has converged, and has delivered a message that was sent from now on.
+    /// Runs until the cluster has converged, and has delivered a canary message that was sent after this call began.
     pub(super) fn recover(&mut self) -> Option<()> {
         let begun = self.now_ms();
         self.run_until("everything_heals", RESUMED_WITHIN_MS, |world| {

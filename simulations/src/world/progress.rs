@@ -1,5 +1,5 @@
-//! Faults under which everything still responds: slowness of all nodes, half-broken links to clients, and operators who
-//! ask for any change of the membership.
+//! The progress scenario, with faults under which everything still responds: slowness of all nodes, half-broken links
+//! to clients, and an operator who requests arbitrary membership changes.
 
 use super::World;
 use super::partial::{Partial, RESUMED_WITHIN_MS};
@@ -11,9 +11,9 @@ use crate::workload::Workload;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-/// Time after which the status must report a message that stands still: five minutes, and the time to notice.
+/// The time within which the status must report a stuck message: five minutes, plus time for detection.
 const REPORTED_WITHIN_MS: u64 = 320_000;
-/// Longer than any run.
+/// A duration that is longer than any run.
 const FOR_EVER_MS: u64 = 3_600_000;
 
 const SLOW_SYNCS: &str = "fault: slow syncs on all nodes";
@@ -22,7 +22,7 @@ const NARROW_LINKS: &str = "fault: narrow links";
 const CLIENTS_CUT_OFF: &str = "fault: clients that do not reach the leader";
 const CLIENTS_LOSE_LARGE: &str = "fault: large packets to clients are lost";
 
-/// Events that a sweep must have seen.
+/// The counters that must be nonzero after a full sweep of the progress scenario.
 pub const COVERAGE: &[&str] = &[
     SLOW_SYNCS,
     LONG_ROUND_TRIPS,
@@ -34,7 +34,7 @@ pub const COVERAGE: &[&str] = &[
 ];
 
 impl World<'_, Workload> {
-    /// Injects one of the three kinds of fault. Consecutive seeds have different ones.
+    /// Injects one of the scenario's three kinds of fault, chosen by `seed % 3`.
     pub(super) fn hinder_progress(&mut self, seed: u64) -> Option<()> {
         self.recover()?;
         self.run_until(
@@ -52,7 +52,8 @@ impl World<'_, Workload> {
         Some(())
     }
 
-    /// Slowness within the supported range must depose no leader, and prevent neither a transfer nor an election.
+    /// Checks that slowness within the supported range does not depose the leader, and prevents neither a leadership
+    /// transfer nor an election.
     fn slow_down(&mut self) -> Option<()> {
         let before = self.leadership();
         let kinds: u8 = self.rng.random_range(1..8);
@@ -83,7 +84,8 @@ impl World<'_, Workload> {
             for host in &self.hosts {
                 host.degrade(|it| it.narrow_links(self.node_names(), rate));
             }
-            // They get the time to cross the link once, and once more as the result of each stage.
+            // Send some large messages, and allow each the time to cross the link once, plus once more per stage for
+            // the stage's result.
             let large = self.rng.random_range(1..=6);
             self.workload.canary.sends_large.set(large);
             let crossings = large * (1 + self.workload.canary.stages_max.get());
@@ -109,7 +111,8 @@ impl World<'_, Workload> {
         Some(())
     }
 
-    /// If the canary's messages stand still, the status is not OK. None of them may fail.
+    /// Blocks the canary's traffic. Checks that the status is not OK while the messages are stuck, and that none of
+    /// them fails.
     fn hinder_clients(&mut self) -> Option<()> {
         self.pass(5_000)?;
         self.operate(Job::Status)?;
@@ -146,7 +149,8 @@ impl World<'_, Workload> {
         self.require("lost_packets_fail_no_message", skipped == 0)
     }
 
-    /// While a minority of the voters and any other nodes are broken, no request may cost the quorum.
+    /// Requests random membership changes while a minority of the voters and some other nodes are broken, and checks
+    /// that no request costs the cluster its quorum.
     fn change_members(&mut self) -> Option<()> {
         for _ in 0..3 {
             let leader = self.hosts[self.leader()?].running()?;
@@ -186,7 +190,8 @@ impl World<'_, Workload> {
         leader.is_some_and(|it| !it.config.raft.avoid_leadership)
     }
 
-    /// Runs until a message that was sent from now on is delivered.
+    /// Runs until a canary message that was sent after this call began is delivered. A timeout is a violation of
+    /// `check`.
     fn delivers(&mut self, check: &str) -> Option<()> {
         let begun = self.now_ms();
         self.run_until(check, RESUMED_WITHIN_MS, |world| {

@@ -1,4 +1,4 @@
-//! A run of [`ordo_oracle::repairs`], while faults hit the leader and the links, and records expire.
+//! The repairs scenario: runs [`ordo_oracle::repairs`] while faults hit the leader and the links, and records expire.
 
 use super::World;
 use crate::faults::{Fault, Way, Who};
@@ -16,7 +16,7 @@ use turmoil::Sim;
 
 const HOST: &str = "analyst";
 const INCIDENTS: usize = 6;
-/// An hour of retention, so records are kept for 24 s.
+/// The shortened length of an hour of retention, so that records are kept for 24 s.
 const HOUR_MS: u64 = 1_000;
 const FAULTS_MS: u64 = 60_000;
 const WITHIN_MS: u64 = 600_000;
@@ -78,7 +78,8 @@ impl Analyst {
 }
 
 impl World<'_, Analyst> {
-    /// Returns the time that the cluster took to converge, or `None` if a guarantee was broken.
+    /// Runs all phases of the repairs scenario. Returns the time that the cluster took to converge, or `None` if a
+    /// check failed.
     pub(super) fn repair_incidents(&mut self) -> Option<u64> {
         let is_done = Rc::clone(&self.workload.is_done);
         self.operator.send(Job::Init);

@@ -1,5 +1,5 @@
-//! Runs the state machine, its store, the naive model and a second replica in lockstep: every entry is applied to all
-//! of them, and the results are compared.
+//! Runs the state machine, its store, the reference model and a second replica in lockstep. Every entry is applied to
+//! all of them, and the results are compared.
 
 use super::compare;
 use super::compare_store;
@@ -13,24 +13,25 @@ use ordo_core::{
 };
 use std::collections::BTreeMap;
 
-/// Released sequences with id, status and destinations, which must never change.
+/// The message id, status and destinations of each released sequence, which must never change.
 type Outcomes = BTreeMap<(InterfaceId, Sequence), (MessageId, Status, ordo_core::DestinationSet)>;
 
-/// Behaviour of the second replica after an entry.
+/// The action that the second replica takes after applying an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replica {
-    /// Writes nothing yet: its mutations gather.
+    /// Writes nothing, and lets the mutations accumulate.
     #[default]
     Gathers,
-    /// Writes those of one interface ahead.
+    /// Writes the pending changes of one interface early, through `State::take_ahead`.
     WritesAhead,
-    /// Writes the gathered mutations.
+    /// Writes all accumulated mutations to the store.
     Writes,
-    /// Writes, and restarts from what it wrote.
+    /// Writes all accumulated mutations, and then reloads the state from the store.
     Restarts,
 }
 
-/// The rules of production, with so many steps for a command and none to share; 0 for the real numbers.
+/// The production rules with a smaller work budget: each command gets this many steps, and an entry has no shared
+/// budget. 0 selects the production budgets.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FewSteps(pub u64);
 
@@ -50,7 +51,8 @@ impl Rules for FewSteps {
     }
 }
 
-/// The rules of production, except that no final rejection is listed. The model has no breaker, and so no alarms.
+/// The production rules, except that final rejections are never listed for an operator. The reference model has no
+/// circuit breaker, and so raises no such alarms.
 #[derive(Debug)]
 struct WithoutAlarms;
 
@@ -60,7 +62,8 @@ impl Rules for WithoutAlarms {
     }
 }
 
-/// The rules for a bench that has this limit on steps, and may compare with the model at every level.
+/// Selects the bench's rules: `WithoutAlarms` if the model is compared at every feature level, otherwise the step
+/// limit.
 fn rules_of(steps: &FewSteps, models_every_level: bool) -> &dyn Rules {
     if models_every_level {
         &WithoutAlarms
@@ -69,7 +72,8 @@ fn rules_of(steps: &FewSteps, models_every_level: bool) -> &dyn Rules {
     }
 }
 
-/// All components that are compared.
+/// The test bench: the real state and store, the reference model, and a second replica, which are compared after each
+/// entry.
 #[derive(Default)]
 pub struct Bench {
     pub state: State,
@@ -82,12 +86,13 @@ pub struct Bench {
     /// Log index of the last entry.
     pub index: u64,
     pub steps: FewSteps,
-    /// Compares with the model above the base level too. The model has no chains, migrations, restores or limits on steps.
+    /// Whether to compare with the model above the base feature level too. The model does not support chains,
+    /// migrations, restores or step limits.
     pub models_every_level: bool,
 }
 
 impl Bench {
-    /// The position that follows the last one.
+    /// Returns the proposal position that directly follows the last applied one.
     pub fn next_position(&self) -> RunPosition {
         let last = self.state.position();
         RunPosition {
@@ -97,7 +102,8 @@ impl Bench {
         }
     }
 
-    /// Applies an entry everywhere and compares everything that can be seen. Returns the replies.
+    /// Applies an entry to the state, the model and the second replica, and asserts that all observable results agree.
+    /// Returns the replies.
     pub fn apply(&mut self, entry: &Entry, replica: Replica) -> Vec<Reply> {
         self.index += 1;
         let before = Watched::of(&self.state);
@@ -129,7 +135,8 @@ impl Bench {
         replies
     }
 
-    /// Guarantees 2 and 5: a released sequence keeps its message and its outcome, to the end and in its record.
+    /// Asserts guarantees 2 and 5: a released sequence keeps the same message and outcome, both while in memory and in
+    /// the record that is stored afterwards.
     fn outcomes_stay(&mut self) {
         for interface in self.state.interfaces() {
             for sequence in (interface.first_sequence.0..=interface.watermark.0).map(Sequence) {
@@ -145,7 +152,8 @@ impl Bench {
                     .released
                     .entry((interface.id, sequence))
                     .or_insert(outcome);
-                // Removing a message's last destination with its backlog cancels it. The model says exactly when.
+                // One change is allowed: a ready message becomes cancelled when the last of its destinations is removed
+                // with a backlog. The comparison with the model checks exactly when that happens.
                 let is_unwanted = interface
                     .numbered_destinations()
                     .all(|(number, it)| it.since >= sequence || !first.2.contains(number));
@@ -160,8 +168,8 @@ impl Bench {
         }
     }
 
-    /// A replica that writes in other batches, and restarts in between, gives the same answers and stores the same
-    /// rows.
+    /// Applies the entry to the second replica, which writes in different batches and restarts in between. Asserts that
+    /// the replica gives the same replies and stores the same rows.
     fn replicate(&mut self, entry: &Entry, expected: &[Reply], replica: Replica) {
         let replies = self.replica.apply_with(
             &self.replica_store,
@@ -195,7 +203,7 @@ impl Bench {
             let suspects: Vec<_> = suspects.map(|(_, invariant)| invariant).collect();
             assert!(suspects.is_empty(), "loaded: {suspects:?} do not hold");
         }
-        // The shorter form takes a third of the time.
+        // Compare the compact `Debug` form first, which takes a third of the time of the pretty-printed form.
         if format!("{:?}", self.replica) != format!("{:?}", self.state) {
             let a = format!("{:#?}", self.replica);
             let b = format!("{:#?}", self.state);

@@ -1,5 +1,5 @@
-//! A model of chains: a report with a chain leaves what its outcomes leave as separate reports, up to the first one that
-//! may not follow.
+//! A differential test of chained stages. A report with a chain of outcomes must leave the same state as one report per
+//! outcome, up to the first outcome that is not allowed to follow.
 
 use super::bench::Replica;
 use super::driver::Driver;
@@ -10,14 +10,16 @@ use ordo_core::{
     ChainedOutcome, Command, FeatureLevel, Interface, RaiseLevel, Reply, Report, UpdateInterface,
 };
 
-/// Two states that get the same commands: one gets chains, the other one report for each stage.
+/// Two state machines that receive the same commands, except that one gets chained reports and the other one report per
+/// stage.
 pub struct Chains {
     chained: Driver,
     separate: Driver,
 }
 
 impl Chains {
-    /// The second stage of the first interface is chained, and the third if `to_the_end`.
+    /// Creates both state machines with three stages. On the first interface the second stage is chained, and so is the
+    /// third if `to_the_end` is true.
     pub fn new(shape: Shape, to_the_end: bool) -> Self {
         let shapes = [Shape { stages: 3, ..shape }; 2];
         let mut this = Self {
@@ -43,7 +45,8 @@ impl Chains {
         this
     }
 
-    /// Takes a step on the first interface. A report gets the outcomes of `then` as its chain, and so does a loss.
+    /// Runs a step against the first interface. Each report gets the outcomes in `then` as its chain, and each loss is
+    /// marked as chained unless `then` is empty.
     pub fn step(&mut self, step: &Step, then: &[What]) {
         self.chained.time += step.passed_ms;
         self.separate.time += step.passed_ms;
@@ -61,7 +64,7 @@ impl Chains {
                                 took_ms: 0,
                                 outcome: next.outcome,
                             }),
-                            // This leaves a gap in the chain.
+                            // A loss cannot be part of a chain. Dropping it leaves a gap in the chain's stages.
                             _ => None,
                         }
                     };
@@ -134,7 +137,8 @@ fn apply(driver: &mut Driver, command: Command, replica: Replica) -> Reply {
         .remove(0)
 }
 
-/// The interface, and the payloads, headers and events of its unfinished messages.
+/// Renders the observable state for comparison: the interface, and the payloads, headers and events of its unfinished
+/// messages.
 fn seen(driver: &Driver) -> Vec<String> {
     let there = interface(driver);
     let store = &driver.bench.store;

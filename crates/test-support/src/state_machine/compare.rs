@@ -1,4 +1,4 @@
-//! The state and the naive model, compared in everything that can be seen.
+//! Compares everything that is observable in the real state with the reference model.
 
 use super::model::{self, InterfaceModel, Model, Waits};
 use ordo_core::limits::TRIES_MAX;
@@ -64,8 +64,8 @@ pub fn state(state: &State, model: &Model) {
     }
 }
 
-/// Closes in the model the late rejections that the state has closed, if a later copy of the message may have done that.
-/// The model leaves open at which point of the copy's way it happens.
+/// Closes in the model each late rejection that the real state has closed, provided that the message has a later copy.
+/// The model does not specify at which point in the copy's processing the rejection closes.
 pub fn follow_closed_rejections(state: &State, model: &mut Model) {
     for modelled in &mut model.interfaces {
         let interface = state.interface(modelled.id).expect("the model has it");
@@ -137,7 +137,7 @@ fn counters(interface: &Interface, modelled: &InterfaceModel) {
     assert_eq!(producers.collect::<Vec<_>>(), expected, "producers");
 }
 
-/// Compares what the first unreleased message waits for.
+/// Compares the reason for which the first unreleased message is waiting.
 fn waits(interface: &Interface, modelled: &InterfaceModel) {
     let next = interface.watermark.next();
     let waits = interface
@@ -234,7 +234,7 @@ fn held_keys(interface: &Interface, modelled: &InterfaceModel) {
     }
 }
 
-/// Compares where a message's payload and headers are.
+/// Compares the storage id and the sizes of a message's payload and headers.
 fn contents(contents: Contents, message: &model::Message, at: &str) {
     let body = BodyId::of(Sequence(message.root)).edited(message.edit);
     assert_eq!(contents.body, body, "body {at}");
@@ -247,7 +247,7 @@ fn contents(contents: Contents, message: &model::Message, at: &str) {
     );
 }
 
-/// Compares what only some messages have.
+/// Compares the rarely used fields of a message, which are boxed in `Details`.
 fn details(details: Option<&Details>, message: &model::Message, at: &str) {
     let none = Details::default();
     let details = details.unwrap_or(&none);
@@ -269,7 +269,8 @@ fn details(details: Option<&Details>, message: &model::Message, at: &str) {
     assert_eq!(details.given_up, message.given_up, "given up {at}");
 }
 
-/// Sequence that a message corrects. A redrive corrects what its original did.
+/// Returns the sequence of the discarded message that `message` corrects. A copy corrects the same message as its
+/// origin.
 pub fn corrects(modelled: &InterfaceModel, message: &model::Message) -> Option<u64> {
     modelled.message(message.root).expect("in range").corrects
 }
@@ -474,7 +475,7 @@ fn dead_letters(state: &State, interface: &Interface, modelled: &InterfaceModel)
     );
 }
 
-/// Exactly the ids known to the model are known.
+/// Asserts that the state remembers exactly the same message ids for deduplication as the model.
 fn known(interface: &Interface, modelled: &InterfaceModel) {
     assert_eq!(interface.known_from().0, modelled.let_go + 1, "known from");
     assert_eq!(
@@ -488,7 +489,7 @@ fn known(interface: &Interface, modelled: &InterfaceModel) {
     }
 }
 
-/// Compares the content that each consumer would get, beyond its checkpoint and up to the watermark.
+/// Compares what each destination's consumer would receive for the sequences from checkpoint + 1 to the watermark.
 fn sights(interface: &Interface, modelled: &InterfaceModel) {
     for (number, destination) in interface.destinations.iter().enumerate() {
         let at = DestinationNumber(u8::try_from(number).expect("small"));

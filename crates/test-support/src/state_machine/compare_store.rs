@@ -1,4 +1,4 @@
-//! The store and the naive model, compared.
+//! Compares the stored rows with the reference model.
 
 use super::compare::{corrects, key, same_status};
 use super::model::{Body, InterfaceModel, Model};
@@ -8,8 +8,8 @@ use ordo_core::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Compares the store with the model: every body that is needed exists, no other is left behind, and records and events
-/// are kept as long as they should be.
+/// Asserts that the store agrees with the model: every body that is still needed exists, no other body is leaked, and
+/// records and events are retained for exactly the right time.
 pub fn store(store: &Store, state: &State, model: &Model) {
     let mut expected: BTreeSet<Key> = BTreeSet::new();
     for modelled in &model.interfaces {
@@ -27,7 +27,8 @@ pub fn store(store: &Store, state: &State, model: &Model) {
         }
         for (sequence, slot) in interface.slots() {
             let message = modelled.message(sequence.0).expect("in range");
-            // The body of a skipped message is its dead letter's, and a message made of it may be changing it.
+            // Do not check a skipped message. Its body belongs to its dead letter, and a redrive may be modifying that
+            // body.
             if !matches!(slot.status, Status::Pending | Status::Ready) {
                 continue;
             }
@@ -42,7 +43,7 @@ pub fn store(store: &Store, state: &State, model: &Model) {
         }
         for (there, dead_letter) in &super::store::dead_letters(state, interface.id) {
             let expected = modelled.dead_letter(key(there)).expect("compared already");
-            // A dead letter that is being redriven shares its body with the redrive, which may change it.
+            // A dead letter that is being redriven shares the body with the redrive, which may modify the body.
             if expected.redriven_as.is_none() {
                 is_stored(
                     store,
@@ -68,8 +69,8 @@ pub fn store(store: &Store, state: &State, model: &Model) {
     );
 }
 
-/// Keys of everything that is to be stored of payloads and headers: all that was stored for a message and its edits,
-/// until nobody needs any of it.
+/// Returns the keys of all payload and header rows that must exist. Everything that was stored for an origin and its
+/// edits is kept until no part is needed any more.
 fn bodies(modelled: &InterfaceModel) -> Vec<Key> {
     let mut keys = Vec::new();
     for (root, edit, writer) in &modelled.stored {
@@ -88,7 +89,7 @@ fn bodies(modelled: &InterfaceModel) -> Vec<Key> {
     keys
 }
 
-/// Every message that is not forgotten is found by its key, and by the one that it was made from.
+/// Asserts that the index finds every retained message by key, and every copy by origin.
 fn terms(store: &Store, modelled: &InterfaceModel) {
     let there = store.terms(modelled.id);
     if modelled.forgotten == modelled.last() {

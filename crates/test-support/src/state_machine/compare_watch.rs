@@ -1,4 +1,4 @@
-//! An account of everything that was reported: what became of messages, and what operators did.
+//! A running record of all watch events and operator actions, which is checked against the model and for consistency.
 
 use super::model::Model;
 use super::model_watch::ExpectedEvent;
@@ -6,16 +6,17 @@ use super::store::Store;
 use ordo_core::{AuditHash, FeatureLevel, InterfaceId, Sequence, State, WatchKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What was reported so far.
+/// A summary of the watch events and audit rows so far.
 #[derive(Default)]
 pub struct Account {
-    /// What each destination was done with, by interface and name.
+    /// Delivery counts, keyed by interface and destination name.
     destinations: BTreeMap<(InterfaceId, String), Ends>,
-    /// Origins of which nothing may be delivered any more, to one destination or, without a name, to any.
+    /// Origins that were reported as ended and must not be delivered any more, as (interface, destination name,
+    /// origin). An empty name stands for all destinations.
     over: BTreeSet<(InterfaceId, String, Sequence)>,
-    /// Messages that failed, by the name of their interface.
+    /// The messages that were reported as failed, as (interface name, sequence).
     failed: BTreeSet<(String, Sequence)>,
-    /// Hashes of the operators' actions.
+    /// The hashes of the audit rows so far, in order.
     actions: Vec<AuditHash>,
 }
 
@@ -27,8 +28,8 @@ struct Ends {
 }
 
 impl Account {
-    /// Adds what an entry reported, the last one applied: exactly what the model expects, and nothing that contradicts
-    /// what was reported before.
+    /// Records the watch events of `entry`, the entry applied last. Asserts that they are exactly those that the model
+    /// expects, and that they do not contradict earlier events.
     pub fn add(&mut self, entry: u64, store: &Store, state: &State, model: &Model) {
         let mut stored = store.watch_events(entry);
         for (interface, destination, event) in &stored {
@@ -47,7 +48,7 @@ impl Account {
         stored.retain(|(_, _, event)| event.kind != WatchKind::Held);
         for ((_, _, event), expected) in stored.iter_mut().zip(&model.watch_events) {
             if expected.is_resend {
-                // The first id may be forgotten by then.
+                // Do not compare the id of a resend, because the state may already have forgotten the producer's id.
                 event.message_id = expected.event.message_id;
             }
         }
@@ -69,7 +70,7 @@ impl Account {
         self.actions(store, state, model);
     }
 
-    /// No message is reported as lost, or done, and delivered later.
+    /// Asserts that a message is never delivered after an event has reported it as lost or done.
     fn stays_over(&mut self, reported: &ExpectedEvent, level: FeatureLevel) {
         if reported.is_resend {
             return;
@@ -109,7 +110,8 @@ impl Account {
         }
     }
 
-    /// What was reported adds up to what each destination counts. One that goes takes its counters with it.
+    /// Asserts that the watch events add up to each destination's delivered and skipped counters. Drops the tally of a
+    /// destination that was removed.
     fn counts(&mut self, state: &State) {
         self.destinations.retain(|(interface, name), ends| {
             let there = state.interface(*interface).and_then(|interface| {
@@ -125,7 +127,8 @@ impl Account {
         });
     }
 
-    /// Every action has its row, and the chain holds from the last row that is gone.
+    /// Asserts that every operator action has an audit row, and that the hash chain is intact from the last expired row
+    /// on.
     fn actions(&mut self, store: &Store, state: &State, model: &Model) {
         let chain = state.audit();
         assert_eq!(chain.last, model.actions, "operators' actions");

@@ -1,5 +1,5 @@
-//! Turns small random choices into entries that mostly make sense for the state they meet. The caller makes the
-//! choices: proptest in `tests/model.rs`, a fuzzer in `tests/fuzz`.
+//! Turns small random choices into log entries, most of which are valid in the current state. The caller makes the
+//! choices: proptest in `tests/model.rs`, or a fuzzer in `tests/fuzz`.
 
 use super::bench::{Bench, Replica};
 use super::ops::{Op, Place, Shape, Step};
@@ -41,7 +41,7 @@ pub fn config(shape: Shape) -> InterfaceConfig {
     config
 }
 
-/// Sets what becomes of failures: see [`Shape::rules`].
+/// Configures failure handling from the bits of `rules`, as described at [`Shape::rules`].
 pub fn set_rules(config: &mut InterfaceConfig, rules: u8) {
     let on_failure = match rules & 3 {
         0 => OnFailure::Skip,
@@ -58,7 +58,7 @@ pub fn set_rules(config: &mut InterfaceConfig, rules: u8) {
     }
     config.hold_key = rules & 8 != 0;
     if config.hold_key {
-        // Parked messages count as dead letters.
+        // Raise the caps, because parked messages count as dead letters.
         config.dead_letters_max = 5;
         config.dead_letter_bytes_max = 60;
     }
@@ -84,7 +84,7 @@ fn granted(interface: InterfaceId, destination: u8) -> Command {
     })
 }
 
-/// Turns steps into entries, by looking at the state.
+/// Turns random steps into log entries that fit the current state, and applies them to the bench.
 pub struct Driver {
     pub bench: Bench,
     pub time: u64,
@@ -93,7 +93,7 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Creates two interfaces, and a consumer at each destination of the first.
+    /// Creates a driver with two interfaces, and grants each destination of the first to a consumer.
     pub fn new(shapes: [Shape; 2]) -> Self {
         let mut driver = Self {
             bench: Bench::default(),
@@ -115,7 +115,7 @@ impl Driver {
         driver
     }
 
-    /// Raises the level of the state machine and of the model.
+    /// Raises the feature level of the state machine and the model, and keeps comparing the two at the new level.
     pub fn raise_level(&mut self, level: FeatureLevel) {
         self.bench.models_every_level = true;
         let raise = vec![Command::RaiseLevel(RaiseLevel { level })];
@@ -123,7 +123,7 @@ impl Driver {
         self.entry(position, self.time, raise, Replica::Writes);
     }
 
-    /// The interface's id; where there is none, one that no interface has had.
+    /// Returns the id of the interface `lane/{index}`, or a fresh id if no such interface exists.
     pub fn id(&self, index: u8) -> InterfaceId {
         let there = self.bench.state.interface_named(&format!("lane/{index}"));
         let new = || InterfaceId(id_of(&format!("lane {index} {}", self.entries)));
@@ -148,8 +148,9 @@ impl Driver {
         self.bench.apply(&entry, replica)
     }
 
-    /// Does what a leader does with the stored ids from level 7 on, for most messages. The ids come from a small set, so
-    /// they return long after the window of four has passed them.
+    /// Imitates the leader's handling of stored message ids from feature level 7 on: fills in the lookup result for
+    /// most ingests, and sometimes expires ids. The ids come from a small set, so they recur long after they have left
+    /// the deduplication window of four messages.
     fn with_stored_ids(&self, mut command: Command) -> Command {
         let interface = command.interface();
         let mut modelled = self.bench.model.interfaces.iter();
@@ -239,7 +240,8 @@ impl Driver {
         self.entry(position, time, commands, step.replica);
     }
 
-    /// A new interface like the one that an entry deletes, with a consumer. Refused if that was not deleted.
+    /// Returns commands that recreate a just deleted interface with the same configuration, and grant it to a consumer.
+    /// They are refused if the deletion was refused.
     fn created_again(&self, index: u8) -> Vec<Command> {
         let name = format!("lane/{index}");
         let Some(there) = self.bench.state.interface_named(&name) else {
@@ -261,7 +263,7 @@ impl Driver {
         ]
     }
 
-    /// Ends with a restart of the second replica from what it wrote.
+    /// Ends the run by restarting the second replica from its store.
     pub fn finish(mut self) {
         let position = self.bench.next_position();
         self.entry(position, self.time, Vec::new(), Replica::Restarts);

@@ -1,4 +1,4 @@
-//! What the driver's choices stand for in the state that they meet.
+//! Translates the driver's random choices into commands for the current state.
 
 use super::driver::{Driver, config, set_rules};
 use super::driver_repairs::{of_level_5, original};
@@ -21,12 +21,13 @@ use ordo_core::{
 use std::num::NonZeroU64;
 
 impl Driver {
-    /// The command that a choice stands for in the state as it is.
+    /// Translates `op` into a command for the interface `lane/{index}`. Returns `None` if the state offers no target
+    /// for `op`.
     pub fn command(&self, index: u8, op: &Op) -> Option<Command> {
         let interface = self.id(index);
-        // The third interface does not exist until it is created.
+        // The interface may not exist: the third one is only created by `Op::Create`.
         let there = self.bench.state.interface(interface);
-        // Where there is nothing that a choice could be about, it is mostly left out.
+        // An operation without a sensible target is usually dropped, but is sent anyway about one time in eight.
         let also_senseless = self.bench.state.wall_time().0.is_multiple_of(8);
         Some(match op {
             Op::Ingest {
@@ -37,7 +38,7 @@ impl Driver {
                 session,
                 key,
             } => {
-                // Lengths vary, for the cap in bytes.
+                // Vary the payload length, to exercise the cap on dead letter bytes.
                 let body = format!("{id}{}", "x".repeat(usize::from(*id % 5)));
                 let payload = format!("{body}{}", "!".repeat((*other_payload).into()));
                 let header = || Header {
@@ -234,7 +235,7 @@ impl Driver {
                 live: matches!(change, Change::LiveStages(_))
                     && self.bench.state.level() >= ordo_core::FeatureLevel::V6,
             })),
-            // Refused where there is one of that name.
+            // This command is refused if an interface of that name exists.
             Op::Create { name } => Command::CreateInterface(Box::new(CreateInterface {
                 interface: match self.bench.state.interface(self.id(*name)) {
                     Some(_) => InterfaceId(id_of("drawn")),
@@ -285,7 +286,7 @@ impl Driver {
                 choice,
             } => {
                 let watermark = there?.watermark;
-                // A retry also ends a delay.
+                // A retry also applies to a message that is backing off, and ends the delay.
                 let now = self.bench.state.cluster_time();
                 let failed = |slot: &Slot| {
                     matches!(slot.status, Status::Failed(_))
@@ -295,7 +296,7 @@ impl Driver {
                     .slots()
                     .filter(|(s, slot)| *s > watermark && failed(slot));
                 let failed: Vec<_> = failed.take(3).collect();
-                // Only the first one's time can be over.
+                // Only the hold of the first failed message can time out.
                 let which = if matches!(choice, Choice::TimeUp) {
                     0
                 } else {
@@ -322,7 +323,7 @@ impl Driver {
                 choice,
             } => {
                 let destination = destination_of(there, *destination);
-                // Only what was refused can be held.
+                // Only a destination that has refused its head has a hold that can time out.
                 let refused = there?.destinations.iter().position(|d| d.refused.is_some());
                 let destination = match (choice, refused.map(u8::try_from)) {
                     (Choice::TimeUp, Some(Ok(refused))) => DestinationNumber(refused),
@@ -351,7 +352,7 @@ impl Driver {
                     None if also_senseless => (None, key_of(0)?, 1),
                     None => return None,
                 };
-                // The leader never ends the hold of a key.
+                // The hold of a key never times out, so replace `TimeUp`.
                 let choice = match choice {
                     Choice::TimeUp => Choice::Retry,
                     choice => *choice,
@@ -472,7 +473,8 @@ impl Driver {
         })
     }
 
-    /// What a leader reads of a delivered message that is to be sent again.
+    /// Reads the record of a message for a resend, as a leader would. Returns `None` unless the message was delivered
+    /// to `destination`.
     fn delivered(
         &self,
         interface: InterfaceId,
@@ -486,7 +488,8 @@ impl Driver {
     }
 }
 
-/// A step of an order, whose id may be any that a message could have.
+/// Builds a command for one step of a multipart order. The order's id comes from the same set as message ids, so the
+/// two can collide.
 fn order(
     interface: InterfaceId,
     there: Option<&Interface>,
@@ -542,7 +545,8 @@ fn order(
     }
 }
 
-/// Mostly a destination that exists; 3 stands for a removed one, or else for itself.
+/// Maps a random number to an existing destination. The number 3 is special: it selects a removed destination if there
+/// is one, and otherwise destination 3.
 fn destination_of(there: Option<&Interface>, number: u8) -> DestinationNumber {
     let existing: Vec<u8> = there.map_or(vec![0], |it| {
         it.all_destinations().numbers().map(|d| d.0).collect()
@@ -588,7 +592,8 @@ fn decision(choice: Choice) -> Decision {
     }
 }
 
-/// A producer's own id, or one that a redrive of some dead letter or message has got, or will get next or soon.
+/// Maps a random number to a message id. Below `DERIVED`, the result is a producer's id. From `DERIVED` on, it is an id
+/// that the state machine has derived, or will soon derive, for a redrive.
 fn message_id(there: Option<&Interface>, id: u8) -> MessageId {
     let own = MessageId(id_of(&format!("message {id}")));
     let (Some(there), Some(derived)) = (there, id.checked_sub(DERIVED)) else {
@@ -655,7 +660,8 @@ fn dead_letter_key(there: &Interface, which: u16, off: bool) -> Option<DeadLette
     Some(DeadLetterKey { sequence, ..key })
 }
 
-/// Sometimes names a turn of the message, if that is not released.
+/// Picks the turn that a command for a dead letter names: the current turn, a stale one or none. Always `None` if the
+/// message is already released.
 fn dead_letter_turn(there: &Interface, key: DeadLetterKey, which: u16) -> Option<Turn> {
     let slot = there.slot(key.sequence);
     if !key.is_in_place(there.watermark) {
@@ -704,7 +710,7 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
                 .destinations
                 .remove(varying % config.destinations.len());
             if varying.is_multiple_of(4) {
-                // A new destination in front renumbers the others at every feature level.
+                // Inserting a new destination at the front renumbers the others, at every feature level.
                 let name = format!("new{}", there.config_version);
                 config
                     .destinations
@@ -714,7 +720,7 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
                 config.destinations.push(DestinationConfig::named("only"));
             }
         }
-        // The model never forgets a list.
+        // Stop changing stages after 16 versions, because the model never drops an old list of stages.
         Change::Stages(_) | Change::LiveStages(_) if there.config_version >= 16 => {}
         Change::LiveStages(bits) => {
             let mut left = self::config(Shape {

@@ -1,8 +1,8 @@
-//! The driver's commands of feature level 5.
+//! Variants of the driver's commands that need feature level 5.
 
 use ordo_core::{Command, Decision, Edit, ReceiverReply, Reprocess, Resolve, ResolveKey};
 
-/// What the leader has read as a message's original.
+/// Returns a fixed edit that stands for a message's original, as the leader would read it from the store.
 pub fn original() -> Edit {
     Edit {
         payload: "original".into(),
@@ -11,7 +11,8 @@ pub fn original() -> Edit {
     }
 }
 
-/// Turns a command into its relative of feature level 5, if it has one.
+/// Converts a command to the corresponding variant of feature level 5, such as a resend to a reprocessing. Commands
+/// without such a variant are returned unchanged.
 pub fn of_level_5(mut command: Command) -> Command {
     match &mut command {
         Command::EndDeliveryHold(end) => end.reason = Some("reason 0".to_owned()),

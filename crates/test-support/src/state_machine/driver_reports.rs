@@ -1,4 +1,4 @@
-//! The driver's reports of workers.
+//! Builds workers' reports from the driver's random choices.
 
 use super::driver_commands::{key_of, pick};
 use super::ops::{Off, What};
@@ -8,7 +8,7 @@ use ordo_core::{
     StageNumber, Status, Turn,
 };
 
-/// One of the first few messages of a kind.
+/// Picks one of the first four messages that match `is_of_kind`.
 pub fn pick_slot(
     there: &Interface,
     which: u16,
@@ -19,7 +19,7 @@ pub fn pick_slot(
 }
 
 pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Command {
-    // Mostly a message in a stage, near the head.
+    // Target a pending message near the head, if there is one.
     let pending = pick_slot(there, which, |slot| slot.status == Status::Pending);
     let (mut sequence, mut stage, mut turn) = match pending {
         None => (there.last_sequence, StageNumber(0), Turn(1)),
@@ -89,7 +89,8 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
     })
 }
 
-/// A header of the stage's own, and one that replaces or removes the ingested one.
+/// Returns the headers that a stage sets, or none if `set` is false: one header named after the stage, and one that
+/// replaces or removes the ingested header `from`.
 pub fn complete_headers(set: bool, stage: StageNumber) -> Vec<Header> {
     let header = |name: &str, value: &str| Header {
         name: name.into(),

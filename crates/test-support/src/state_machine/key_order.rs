@@ -1,5 +1,6 @@
-//! A model of what feature level 3 promises, whatever operators do and however few steps an entry has: within a key each
-//! destination gets origins in order, nothing that is needed is deleted, and in the end nothing is left behind.
+//! A property test of the promises of feature level 3, which hold whatever operators do and however small an entry's
+//! work budget is: within a key, each destination receives origins in order; nothing that is still needed is deleted;
+//! and nothing is leaked in the end.
 
 use super::bench::Replica;
 use super::driver::Driver;
@@ -14,18 +15,19 @@ use ordo_core::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Drives the first interface at level 3, with every key held wherever a message can fail.
+/// Drives the first interface at the latest feature level, with key holds enabled for all stages and destinations, and
+/// checks the order within each key.
 pub struct KeyOrder {
     driver: Driver,
-    /// The latest origin of each key that each destination has acknowledged.
+    /// The highest acknowledged origin for each (interface, destination name, key).
     latest: BTreeMap<(InterfaceId, String, MessageKey), Sequence>,
-    /// Origins that an operator has put at the tail, knowing what they come behind; or whose key a stage changed
-    /// after they had re-entered.
+    /// Origins that may arrive out of order: those that an operator knowingly appended at the tail, those whose key a
+    /// stage changed after they had re-entered, and those from before the raise of the feature level.
     excused: BTreeSet<(InterfaceId, Sequence)>,
 }
 
 impl KeyOrder {
-    /// Takes the first steps at level 2, and raises the level.
+    /// Runs the steps in `before` at feature level 2, and then raises the level to the latest.
     pub fn new(shapes: [Shape; 2], before: &[Step], steps_per_command: u64) -> Self {
         let mut driver = Driver::new(shapes);
         before.iter().for_each(|step| driver.step(step));
@@ -44,7 +46,7 @@ impl KeyOrder {
         this
     }
 
-    /// Sets the first sequence, which must be allowed.
+    /// Sets the interface's first sequence. Panics if the command is refused.
     pub fn start_at(&mut self, first_sequence: Sequence) {
         let interface = self.driver.id(0);
         if self.interface().is_some() {
@@ -79,14 +81,15 @@ impl KeyOrder {
                 self.apply(command, step.replica);
             }
         }
-        // Work is often left over several entries.
+        // Send `Continue` after only a third of the steps, so that unfinished work often spans several entries.
         if step.passed_ms.is_multiple_of(3) {
             let interface = self.driver.id(0);
             self.apply(Command::Continue(Continue { interface }), step.replica);
         }
     }
 
-    /// The command as far as a leader would propose it: a receiver can't have what was not sent.
+    /// Drops a command that no leader would propose, because it claims that a receiver has a message that was not sent.
+    /// Also keeps key holds enabled in configuration updates.
     fn lawful(&self, mut command: Command) -> Option<Command> {
         let there = self.driver.bench.state.interface(command.interface());
         let (number, sequence) = match &mut command {
@@ -105,7 +108,7 @@ impl KeyOrder {
             .then_some(command)
     }
 
-    /// Turns some of the commands into their relatives of feature level 5.
+    /// Converts about half of the commands to their variants of feature level 5.
     fn of_level_5(&self, command: Command) -> Command {
         let is_turned = self
             .driver
@@ -263,7 +266,8 @@ impl KeyOrder {
         }
     }
 
-    /// Every message that finished after the raise is found by its outcomes, whatever was forgotten around it.
+    /// Asserts that the outcome index finds every retained message that finished after the raise of the feature level,
+    /// even if neighboring messages have expired.
     fn outcomes_are_indexed(&self, id: InterfaceId) {
         let bench = &self.driver.bench;
         let Some(Row::OutcomesIndexedAfter(raised)) =
@@ -285,7 +289,7 @@ impl KeyOrder {
         }
     }
 
-    /// Empties the interface as an operator would, and checks that nothing of it is left after some days.
+    /// Drains the interface as an operator would, and asserts that no rows of its messages remain 100 hours later.
     pub fn finish(mut self) {
         let Some(there) = self.interface() else {
             return;
@@ -357,7 +361,8 @@ impl KeyOrder {
     }
 }
 
-/// The same configuration, with keys held for failures in stages and at every destination, and originals and a header kept.
+/// Returns a copy of `config` that holds keys after failures in stages and at every destination, and that keeps
+/// originals and one header.
 fn holding(config: &InterfaceConfig) -> InterfaceConfig {
     let mut config = config.clone();
     config.hold_key = true;
@@ -385,7 +390,7 @@ fn update(there: &Interface, mut config: InterfaceConfig) -> Command {
     }))
 }
 
-/// A command that brings an interface closer to being empty.
+/// Returns the next command that helps to drain the interface, or `None` if the interface is empty.
 fn next_to_do(there: &Interface) -> Option<Command> {
     let interface = there.id;
     if there.has_work_left {
@@ -398,7 +403,8 @@ fn next_to_do(there: &Interface) -> Option<Command> {
             key: key.clone(),
             destination,
             generation: held.generation,
-            // A message whose destinations were all removed would fail again after every retry.
+            // Skip if a destination was removed, because a message without any remaining destination would fail again
+            // after every retry.
             decision: if there
                 .destinations
                 .iter()
@@ -453,8 +459,8 @@ fn next_to_do(there: &Interface) -> Option<Command> {
     }))
 }
 
-/// Operator holds, the first sequence and the forwarding mark change only by their own commands. A new destination is
-/// held if all earlier ones were.
+/// Asserts that operator holds, the first sequence and the forwarding mark change only through their own commands, and
+/// that a new destination starts out held exactly if all existing ones were held.
 fn migration_is_kept(before: &Interface, after: &Interface, command: &Command) {
     let mut earlier = before.numbered_destinations();
     let were_all_held = earlier.all(|(_, there)| there.operator_hold().is_some());
@@ -497,7 +503,8 @@ const fn is_excused_loss(command: &Command) -> bool {
     }
 }
 
-/// Everything that a loss can cost an interface's messages, stages and destinations.
+/// Renders every counter and delay that a loss can affect in an interface's messages, stages and destinations, so that
+/// the caller can check that an excused loss changes none of them.
 fn setbacks(there: &Interface) -> Vec<String> {
     let slots = there.slots().map(|(_, slot)| {
         format!(

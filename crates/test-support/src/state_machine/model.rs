@@ -1,30 +1,35 @@
-//! The naive model: the promises of the state machine, written down a second time, slowly.
+//! The reference model: a second, naive implementation of the state machine's guarantees.
 //!
-//! It keeps every message that ever existed with its fate at each destination, and counts everything else afresh
-//! whenever it is asked. The guarantees (numbered as in `docs/guarantees.md`) mean the following here:
+//! The model keeps every message that ever existed, with the outcome at each destination, and recomputes everything
+//! else on demand. The guarantees (numbered as in `docs/guarantees.md`) have the following meaning here:
 //!
-//! - 2: an accepted message is pushed to the end of the list; its place is its sequence, and never changes.
-//! - 3: an entry's ingests count only if its n follows the last one of its run; a higher (term, run) begins at
-//!   n = 1 and voids the lower ones. A producer's own numbers are dense: a gap is refused, a used one never answered
-//!   with success for another message, a refused one is used.
-//! - 4: known is what is not done for some destination, what has an open dead letter, the last `dedup_messages` done
-//!   ones that clients sent, and what of each session (of 16) it has no answer to, half as many. Of the done ones a
-//!   command forgets those whose hour ended 24 h ago. An id whose newest message had a dead letter that was
-//!   discarded takes another payload as a new message; each payload under it gets its own first answer, as long as its
-//!   message is known or anything made of it can be delivered yet.
-//! - 5: the watermark is the number of leading released messages, a checkpoint the number of leading ones done for
-//!   that destination. A message that is not for a destination is passed over as soon as it is at its head.
-//! - 6, 7: answers carry the epoch of the grant held, are refused beyond the watermark, and all but `ack` are of
-//!   checkpoint + 1; a presented position acknowledges.
-//! - 8, 9: FAILED, FILTERED and CANCELLED are released like READY; FAILED only while the dead letters are within their
-//!   cap, and where `on_failure` holds it only after a decision.
-//!   A final rejection is a failure that is discarded at once, unless the message is a redrive or a copy.
-//! - 10: redriven under its own sequence above the watermark, else as a new message with a copy of the body.
-//! - 11: `complete` from any turn since the stage was entered or redriven, everything else from the current turn.
+//! - 2: An accepted message is appended to a list. The position in the list is the sequence, and never changes.
+//! - 3: An entry's ingests count only if the entry's `n` directly follows the last one of the same proposal run. A
+//!   higher (term, run) begins at n = 1 and voids all lower ones. A producer's own numbers have no gaps: a gap is
+//!   refused, a used number is never accepted for another message, and a refused number counts as used.
+//! - 4: Deduplication knows the ids of unfinished messages, of messages with an open dead letter, and of the last
+//!   `dedup_messages` finished messages that clients sent. For each of 16 sessions it also knows up to half as many
+//!   messages whose response the session has not received. A command forgets finished messages 24 h after the end of
+//!   the hour in which they finished. If the dead letter of an id's newest message was discarded, a different payload
+//!   under that id is a new message. Each payload under the id then gets its own first response, as long as its message
+//!   is known or a copy can still be delivered.
+//! - 5: The watermark is the number of leading released messages, and a checkpoint is the number of leading messages
+//!   that are done for the destination. A destination passes over a message that is not routed to it as soon as the
+//!   message reaches the head.
+//! - 6, 7: An answer must carry the epoch of the current grant, and is refused beyond the watermark. Every answer
+//!   except `ack` must be for checkpoint + 1. A presented position acts as an acknowledgment.
+//! - 8, 9: FAILED, FILTERED and CANCELLED messages are released like READY ones. A FAILED message is released only
+//!   while the dead letters are within their cap and, if `on_failure` holds the message, only after a decision. A final
+//!   rejection is a failure that is discarded at once, unless the message is a redrive or a copy.
+//! - 10: A dead letter above the watermark is redriven under its own sequence. Otherwise the redrive is a new message
+//!   with a copy of the body.
+//! - 11: `complete` counts from any turn since the message entered the stage or was redriven. Every other report counts
+//!   only from the current turn.
 //!
-//! Clocks are counters that every entry moves on, unless they stand still. A key is held from the release of the message
-//! that failed on; what is released of that key afterwards is parked. What enters again is a new message at the end of
-//! the list, with the same root. The id of a root is known for as long as anything made from it can be delivered.
+//! Clocks are counters that each entry advances, unless they are paused. A key is held from the release of the failed
+//! message, and later messages of that key are parked when they are released. A message that re-enters is appended as a
+//! new message with the same `root`, which is the model's name for the origin. The id of a root stays known as long as
+//! any copy can be delivered.
 
 use super::model_orders::OrderModel;
 use super::model_watch::ExpectedEvent;
@@ -35,7 +40,7 @@ use ordo_core::{
 };
 use std::collections::BTreeSet;
 
-/// The whole state.
+/// The reference model's counterpart of the whole replicated state.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     pub level: FeatureLevel,
@@ -43,13 +48,13 @@ pub struct Model {
     pub wall: u64,
     pub position: RunPosition,
     pub interfaces: Vec<InterfaceModel>,
-    /// What the last entry reported of messages.
+    /// The watch events that the last entry is expected to produce.
     pub watch_events: Vec<ExpectedEvent>,
-    /// Number of actions that operators did.
+    /// The number of operator actions so far, each of which has an audit row.
     pub actions: u64,
 }
 
-/// An interface.
+/// The reference model of one interface.
 #[derive(Clone, Debug)]
 pub struct InterfaceModel {
     pub level: FeatureLevel,
@@ -60,42 +65,50 @@ pub struct InterfaceModel {
     /// Every message that ever existed; the first has sequence 1.
     pub messages: Vec<Message>,
     pub destinations: Vec<Destination>,
-    /// Every dead letter that is not resolved.
+    /// The unresolved dead letters.
     pub dead_letters: Vec<DeadLetter>,
     pub producers: Vec<Producer>,
-    /// The messages that were accepted with a lookup, until the leader has them forgotten.
+    /// The ids of messages that were accepted after a lookup in the store, with their sequences. An id stays until
+    /// `ForgetIds` removes it.
     pub stored_ids: std::collections::BTreeMap<ordo_core::StoredId, ordo_core::Sequence>,
     pub orders: Vec<OrderModel>,
-    /// Last sequence whose record may be gone.
+    /// The highest sequence whose record may have expired.
     pub forgotten: u64,
-    /// Messages that late rejections keep, each with the root whose payload it keeps.
+    /// Messages that are retained because of an open late rejection, as (sequence, origin whose payload is retained
+    /// too).
     pub kept_rejected: Vec<(u64, Option<u64>)>,
-    /// Last done message that is no longer known for being among the last ones.
+    /// The last finished sequence that has left the deduplication window.
     pub let_go: u64,
-    /// Producers' sessions, the most recently active last.
+    /// The producer sessions, ordered from least to most recently active.
     pub sessions: Vec<Session>,
-    /// Done messages that are known because their sessions have not received the answer.
+    /// Finished sequences that deduplication still remembers because their producer session has not received the
+    /// response.
     pub unreceived: Vec<u64>,
-    /// Ids that were tried for messages that the system made.
+    /// The number of derived ids that were tried so far for copies of messages. The next id is derived from this
+    /// counter.
     pub redrives: u64,
-    /// Milliseconds in which the interface was not paused, since cluster time began.
+    /// The interface's clock: cluster time in milliseconds, minus the time during which the interface was paused.
     pub clock: u64,
-    /// By number. After a live change, one without a name stands for the end of the stages.
+    /// The stages, indexed by stage number. After a live change of stages, a nameless stage marks the end of the
+    /// pipeline.
     pub stages: Vec<Stage>,
-    /// The numbers of the current stages in order, followed by that of their end.
+    /// The numbers of the current stages in pipeline order, followed by the number that marks the end of the pipeline.
     pub list: Vec<usize>,
-    /// Messages released as FAILED since the last other one, or the last decision of an operator.
+    /// The number of consecutive messages released as FAILED. Any other outcome or an operator's decision resets the
+    /// count.
     pub failures: u32,
     pub held: Vec<Held>,
-    /// Number of holds of keys so far.
+    /// The number of key holds begun so far, which is the generation of the latest one.
     pub holds: u64,
-    /// Payloads (`None`) and headers (with their writer) that were ever stored, by root and number of edits.
+    /// The body rows that were ever stored, as (origin, edit number, part). The part is `None` for the payload, or the
+    /// row number of a set of headers.
     pub stored: BTreeSet<(u64, u16, Option<u8>)>,
-    /// Last done message whose payload is no longer kept for its own sake.
+    /// The last finished sequence whose payload retention has expired. A copy or a dead letter may still keep such a
+    /// payload stored.
     pub payloads_gone: u64,
-    /// What the current command reported of messages.
+    /// The watch events that the current command has produced.
     pub watch_events: Vec<ExpectedEvent>,
-    /// The messages that have finished without a destination.
+    /// The sequences that finished undelivered because all of their destinations were removed.
     pub dropped: BTreeSet<u64>,
 }
 
@@ -103,13 +116,13 @@ pub struct InterfaceModel {
 #[derive(Clone, Debug)]
 pub struct Stage {
     pub config: ordo_core::StageConfig,
-    /// The interface's clock without the time in which the stage was suspended.
+    /// The stage's clock: the interface's clock minus the time during which the stage was suspended.
     pub clock: u64,
     pub generation: u32,
-    /// Outages that are over.
+    /// The number of outages that have ended.
     pub outages: u32,
     pub outage: Option<Outage>,
-    /// The first message that was reported unavailable, and has had no other outcome since.
+    /// The lowest sequence that a worker reported as unavailable and that has had no other outcome since.
     pub suspect: Option<u64>,
 }
 
@@ -118,22 +131,22 @@ pub struct Outage {
     pub until: u64,
     pub pause: u64,
     pub probes: u32,
-    /// The message tried last, and the turn that it has had since.
+    /// The current probe, as (sequence, turn that the message got when it became the probe).
     pub probe: Option<(u64, u32)>,
     pub reason: String,
 }
 
-/// A held key.
+/// A hold on one key.
 #[derive(Clone, Debug)]
 pub struct Held {
-    /// The destination for which it is held; `None` after a failure in a stage.
+    /// The destination for which the key is held, or `None` if a failure in a stage holds the key for all destinations.
     pub scope: Option<u8>,
     pub key: MessageKey,
     pub generation: u64,
     pub failed: u64,
 }
 
-/// What the first unreleased message waits for.
+/// The reason for which the first unreleased message cannot be released yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
     Stage,
@@ -165,7 +178,7 @@ pub struct Body {
     pub headers: Vec<Header>,
 }
 
-/// Number of headers, and bytes of their names and values.
+/// Returns the number of headers, and the total bytes of their names and values.
 pub fn size_of(headers: &[Header]) -> (usize, usize) {
     let bytes = headers.iter().map(|h| h.name.len() + h.value.len());
     (headers.len(), bytes.sum())
@@ -181,7 +194,7 @@ pub enum Status {
     Parked,
 }
 
-/// Fate of a message at one destination.
+/// The final outcome of a message at one destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Delivered,
@@ -197,62 +210,67 @@ pub struct Message {
     pub id: MessageId,
     pub digest: Digest,
     pub body: Body,
-    /// Number of the edit that the body is, 0 for none.
+    /// The number of the edit that produced `body`, or 0 if the message was never edited.
     pub edit: u16,
-    /// Number and bytes of all headers ever set: replaced ones still count.
+    /// The count and total bytes of all headers ever set on the message, including those that were replaced.
     pub headers_set: (usize, usize),
     pub status: Status,
     pub stage: usize,
-    /// The list under which it was accepted, or started from its original.
+    /// The list of stage numbers that was current when the message was accepted, or when it was restarted from its
+    /// original.
     pub list: Vec<usize>,
     pub turn: u32,
     pub entered: u32,
     pub attempts: u32,
     pub losses: u32,
-    /// Losses that were leases which passed.
+    /// The number of losses that were caused by an expired lease.
     pub timeouts: u32,
     pub deferrals: u32,
     pub defer_state: Bytes,
-    /// End of its deferrals, by the stage's clock.
+    /// The time, on the stage's clock, at which the message fails if it is still being deferred.
     pub deadline: Option<u64>,
-    /// Outages of its stage that were over when it came there.
+    /// The number of outages of the current stage that had ended when the message entered the stage.
     pub outages_before: u32,
     pub not_before: u64,
-    /// Time of its failure, by the interface's clock.
+    /// The time at which the message failed, on the interface's clock.
     pub failed_at: u64,
     pub given_up: Option<GivenUp>,
     pub key: Option<MessageKey>,
-    /// The key before the first stage that has changed it at feature level 7.
+    /// The key that the producer set, saved when a stage first changes the key (from feature level 7 on). `None` if no
+    /// stage has changed the key.
     pub producer_key: Option<Option<MessageKey>>,
-    /// The destinations named; `None` for all.
+    /// The destinations to which the message is routed, or `None` for all.
     pub named: Option<Vec<u8>>,
-    /// The destinations for which it was cancelled after its release.
+    /// The destinations for which the message was cancelled after its release.
     pub cancelled_for: Vec<usize>,
     pub parked_for: Vec<usize>,
-    /// The only destinations that its stages may choose, if it runs an original through them again.
+    /// If the message is an original that passes the stages again, the only destinations to which the stages may route
+    /// it.
     pub only_for: Option<Vec<u8>>,
-    /// The ingested payload, if that is kept.
+    /// The payload as it was ingested, if the interface keeps originals.
     pub original: Option<Bytes>,
-    /// True if it keeps the payloads of its root for as long as if they were its own.
+    /// True if the origin's payloads stay stored until this message's own payload retention expires.
     pub keeps_root: bool,
-    /// When an operator gave it up, for as long as that keeps its id known.
+    /// The time at which an operator gave up on the message. Cleared a day later, when this stops keeping the id known.
     pub retained_since: Option<u64>,
-    /// Its fate at each destination.
+    /// The outcome at each destination, indexed by destination number. `None` until the destination is done with the
+    /// message.
     pub ends: Vec<Option<End>>,
     pub released: bool,
     pub finished_at: Option<u64>,
     pub redrive_of: Option<(u64, Option<u8>)>,
     pub resend_of: Option<u64>,
     pub session: Option<u64>,
-    /// True if the system made it.
+    /// True if the message is a copy that Ordo appended, rather than a message from a producer.
     pub derived: bool,
-    /// Id under which a producer sent it, or its original.
+    /// The id under which a producer sent this message or its origin.
     pub sent_as: MessageId,
-    /// Sequence of its original: its own, unless the system made it.
+    /// The message's origin: its own sequence, unless the message is a copy.
     pub root: u64,
-    /// True once others may come under its id.
+    /// True if the message is tracked as one of possibly several variants of its id, because copies or corrections may
+    /// share the id.
     pub variant: bool,
-    /// True while another payload under its id corrects it.
+    /// True if the message was discarded, so that a different payload under the same id is accepted as a correction.
     pub discarded: bool,
     pub corrects: Option<u64>,
     pub events: Vec<EventKind>,
@@ -274,43 +292,44 @@ pub struct Destination {
     pub reason: String,
     pub repeats: u32,
     pub turn: u32,
-    /// Results of all attempts to deliver the head.
+    /// The attempts to deliver the current head, as (result, wall time, reason).
     pub tries: Vec<(TryKind, u64, String)>,
-    /// Cause and time of the refusal for which it is held, by the interface's clock.
+    /// If the destination is held because the receiver refused the head: the cause, and the time on the interface's
+    /// clock.
     pub refused: Option<(FailCause, u64)>,
-    /// Contents of the head for this destination alone, with the number of the edit.
+    /// An edit of the head that applies only to this destination, as (edit number, contents).
     pub edited: Option<(u16, Body)>,
     pub delivered: u64,
     pub skipped: u64,
-    /// Consumers that vanished with the head.
+    /// The number of consumers that vanished while the current head was in flight.
     pub losses: u32,
-    /// Refusals since the last delivery, or the last decision of an operator.
+    /// The number of refusals since the last successful delivery or operator decision.
     pub failures: u32,
-    /// The last sequence that may be sent to it.
+    /// The last sequence that has been screened for key order, and so may be sent to the destination.
     pub screened: u64,
-    /// The reasons of its operator holds, oldest first.
+    /// The reasons of the destination's operator holds, oldest first.
     pub operator_holds: Vec<String>,
-    /// Messages whose late rejection is open.
+    /// The sequences that have an open late rejection.
     pub rejected_late: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug)]
 pub struct DeadLetter {
     pub key: (u64, Option<u8>),
-    /// The message as it was when it failed.
+    /// A copy of the message as it was at the time of the failure.
     pub message: Message,
     pub cause: FailCause,
     pub attempts: u32,
     pub losses: u32,
     pub reason: String,
     pub redriven_as: Option<u64>,
-    /// Outages of its stage that it waited through.
+    /// The number of stage outages that the message waited through before it failed.
     pub outages: u32,
-    /// True while it waits for the decision about its key.
+    /// True while the message is parked, waiting for an operator's decision about the held key.
     pub parked: bool,
 }
 
-/// Content that a consumer gets for one sequence.
+/// The kind of content that a destination's consumer receives for one sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sight {
     Message,
@@ -319,7 +338,7 @@ pub enum Sight {
 }
 
 impl Message {
-    /// True if it was for removed destinations only, and none of them got it.
+    /// Returns true if the message was routed only to destinations that were removed before they received it.
     pub fn is_dropped(&self) -> bool {
         self.status == Status::Ready
             && self.ends.contains(&Some(End::Dropped))
@@ -339,7 +358,7 @@ impl Message {
         self.ends.iter().all(Option::is_some)
     }
 
-    /// Its outcome for one destination.
+    /// Returns the message's status as one destination sees it.
     pub fn status_for(&self, destination: usize) -> Status {
         if self.cancelled_for.contains(&destination) {
             Status::Cancelled
@@ -350,13 +369,14 @@ impl Message {
         }
     }
 
-    /// The destination whose dead letter it redrives.
+    /// Returns the destination whose dead letter this message redrives, or `None` if the message is no such redrive.
     pub fn redriven_for(&self) -> Option<usize> {
         self.redrive_of?.1.map(usize::from)
     }
 }
 
-/// The time at which a failed message is given up: at once, later, or only by an operator.
+/// Returns the time at which a message that failed at `failed_at` is given up automatically, or `None` if only an
+/// operator can end the hold.
 pub fn held_until(on_failure: OnFailure, failed_at: u64) -> Option<u64> {
     match on_failure {
         OnFailure::Skip | OnFailure::HoldKey => Some(failed_at),
@@ -365,7 +385,7 @@ pub fn held_until(on_failure: OnFailure, failed_at: u64) -> Option<u64> {
     }
 }
 
-/// True if the hour of a time ended that many hours ago.
+/// Returns true if at least `hours` hours have passed since the end of the hour that contains `time`.
 fn is_over(time: u64, hours: u64, now: u64) -> bool {
     (time / 3_600_000 + 1 + hours) * 3_600_000 <= now
 }
@@ -380,13 +400,13 @@ impl InterfaceModel {
         &mut self.messages[usize::try_from(sequence - 1).expect("small")]
     }
 
-    /// The destination with a number, unless it was removed.
+    /// Returns the destination with the given number, or `None` if it is unknown or was removed.
     pub fn destination(&self, number: usize) -> Option<&Destination> {
         let destination = self.destinations.get(number)?;
         (!self.is_removed(number)).then_some(destination)
     }
 
-    /// True if a number belongs to the placeholder of a removed destination.
+    /// Returns true if `number` refers to the placeholder of a removed destination.
     pub fn is_removed(&self, number: usize) -> bool {
         self.config
             .destinations
@@ -429,13 +449,14 @@ impl InterfaceModel {
             .find(|dead_letter| dead_letter.key == key)
     }
 
-    /// Returns true if the hour in which a message finished ended that many hours ago.
+    /// Returns true if at least `hours` hours have passed since the end of the hour in which the message finished.
     fn is_old(&self, sequence: u64, hours: u64, now: u64) -> bool {
         let finished = self.message(sequence).and_then(|m| m.finished_at);
         is_over(finished.expect("it is finished"), hours, now)
     }
 
-    /// Drops the oldest ones: only the last ones that clients sent are remembered in any case.
+    /// Evicts the oldest finished messages from the deduplication window, until at most `dedup_messages` messages from
+    /// producers remain.
     pub fn let_go(&mut self) {
         let counts = |m: &&Message| m.finished_at.is_some() && !m.derived;
         let last = |modelled: &Self| {
@@ -464,7 +485,7 @@ impl InterfaceModel {
         }
     }
 
-    /// Notes that a session sent `sequence` and has received the answers through `received`.
+    /// Records that session `id` sent `sequence`, and has received the responses through sequence `received`.
     pub fn note_session(&mut self, id: u64, received: u64, sequence: u64) {
         let at = self.sessions.iter().position(|s| s.id == id);
         let mut session = match at {
@@ -491,7 +512,8 @@ impl InterfaceModel {
         self.sessions.push(session);
     }
 
-    /// Forgets messages that finished long ago, and their records, through `through` at most.
+    /// Expires the ids and payloads of messages that finished long enough ago, and expires their records up to
+    /// `through` at most.
     pub fn forget(&mut self, through: u64, now: u64) {
         for message in &mut self.messages {
             message
@@ -502,7 +524,7 @@ impl InterfaceModel {
             self.let_go += 1;
         }
         let hours = self.config.keep_payload_hours.into();
-        // A payload is of no use without a record.
+        // A payload also expires with its record, without which it cannot be used.
         let gone = |next: &u64| *next <= self.forgotten || self.is_old(*next, hours, now);
         let some = self.payloads_gone + 1..=self.finished();
         self.payloads_gone += some.take_while(gone).count() as u64;
@@ -519,13 +541,13 @@ impl InterfaceModel {
         self.forgotten = self.forgotten.max(through.min(self.let_go));
     }
 
-    /// The sequence of a known id (guarantee 4).
+    /// Returns the sequence of the message with this id, if deduplication still knows the id (guarantee 4).
     pub fn known(&self, id: MessageId) -> Option<u64> {
         let of = |sequence: &u64| self.message(*sequence).expect("in range").id == id;
         (1..=self.last()).find(|sequence| of(sequence) && self.is_known(*sequence))
     }
 
-    /// True while the id of a message is known for its own sake.
+    /// Returns true if deduplication knows the message's id because of the message itself, regardless of any copies.
     pub fn is_known(&self, sequence: u64) -> bool {
         !self.message(sequence).expect("in range").is_finished()
             || self
@@ -536,7 +558,7 @@ impl InterfaceModel {
             || self.unreceived.contains(&sequence)
     }
 
-    /// Variants of an id, the newest last.
+    /// Returns the sequences that are tracked as variants of the producer's id `sent_as`, oldest first.
     pub fn variants(&self, sent_as: MessageId) -> Vec<u64> {
         let of = |sequence: &u64| {
             let message = self.message(*sequence).expect("in range");
@@ -545,7 +567,8 @@ impl InterfaceModel {
         (1..=self.last()).filter(of).collect()
     }
 
-    /// Known message that a producer's message repeats or conflicts with, or else the one that it corrects.
+    /// Looks up an incoming message for deduplication. Returns the known sequence that the message duplicates or
+    /// conflicts with, and the discarded sequence that the message corrects. At most one of the two is `Some`.
     pub fn sent(&self, id: MessageId, digest: Digest) -> (Option<u64>, Option<u64>) {
         let variants = self.variants(id);
         let Some(newest) = variants.last().copied() else {
@@ -559,7 +582,8 @@ impl InterfaceModel {
         }
     }
 
-    /// True while a message is known, or a redrive of it can still be delivered.
+    /// Returns true if the message must remain tracked as a variant: its id is still remembered, or a copy can still be
+    /// delivered.
     pub fn keeps(&self, sequence: u64) -> bool {
         sequence > self.let_go
             || self.unreceived.contains(&sequence)
@@ -569,7 +593,7 @@ impl InterfaceModel {
                 .is_some_and(|m| m.retained_since.is_some())
     }
 
-    /// True while a message or anything made of it is not done, or a dead letter.
+    /// Returns true if any version of the origin `root` is unfinished or has a dead letter.
     pub fn is_in_use(&self, root: u64) -> bool {
         let made_of_it = |m: &Message| m.root == root;
         let unfinished = |m: &Message| made_of_it(m) && !m.is_finished();
@@ -577,7 +601,7 @@ impl InterfaceModel {
             || self.messages.iter().any(unfinished)
     }
 
-    /// True while the payloads and headers of a message are stored.
+    /// Returns true if the payloads and headers of the origin `root` must still be stored.
     pub fn is_stored(&self, root: u64) -> bool {
         let mut kept = self.messages.iter().skip(self.payloads_gone as usize);
         root > self.payloads_gone
@@ -589,7 +613,7 @@ impl InterfaceModel {
             || kept.any(|m| m.root == root && m.keeps_root)
     }
 
-    /// Content that a consumer of `destination` gets for a released sequence.
+    /// Returns what the consumer of `destination` receives for a released sequence.
     pub fn sight(&self, sequence: u64, destination: usize) -> Sight {
         let message = self.message(sequence).expect("in range");
         match (message.is_for(destination), message.status_for(destination)) {

@@ -1,4 +1,4 @@
-//! The naive model's commands.
+//! Applies entries and commands to the reference model.
 
 use super::model::{
     Body, Destination, End, InterfaceModel, Message, Model, Producer, Stage, Status, Waits, size_of,
@@ -173,7 +173,8 @@ impl Model {
             | Command::Continue(_) => unreachable!("the model does not have {command:?}"),
         };
         modelled.settle(now);
-        // The checkpoint that a consumer gets includes the messages passed over for it.
+        // Fill in the checkpoint only now, so that it includes the messages that `settle` passed over for the
+        // destination.
         Ok(match (reply, command) {
             (Reply::Answered { .. }, Command::Answer(c)) => Reply::Answered {
                 checkpoint: Sequence(modelled.checkpoint(c.destination.0.into())),
@@ -182,7 +183,7 @@ impl Model {
                 epoch,
                 checkpoint: Sequence(modelled.checkpoint(c.destination.0.into())),
             },
-            // Its release may have moved it to the tail at once, which takes a turn.
+            // Read the turn again: releasing the message may have moved it to the tail at once, which raises the turn.
             (Reply::Resolved { .. }, Command::Resolve(c))
                 if c.destination.is_none() && c.sequence.0 > modelled.finished() =>
             {
@@ -199,7 +200,7 @@ impl Model {
         })
     }
 
-    /// Refuses a feature that is beyond the current level.
+    /// Refuses a command that needs a higher feature level than the current one.
     fn check_level(&self, command: &Command) -> Result<(), Refusal> {
         let needs = |needed, feature: Option<&str>| match feature {
             Some(feature) if self.level < needed => Err(Refusal::FeatureLevel {
@@ -322,7 +323,7 @@ impl Stage {
 }
 
 impl InterfaceModel {
-    /// Lets time pass. The interface's clock stands still while it is paused, a stage's also while it is suspended.
+    /// Advances the clocks by `ms`. A paused interface stops all of its clocks, and a suspended stage stops its own.
     fn pass(&mut self, ms: u64) {
         if self.config.paused {
             return;
@@ -373,9 +374,9 @@ impl InterfaceModel {
                 let last = last.expect("a number is used");
                 let used = Refusal::ProducerSequenceUsed { given, expected };
                 return match (again, given == last.last, last.message_id == own_id) {
-                    // The last number, with another id than before.
+                    // The producer reused its latest number for a different message id.
                     (_, true, false) => Err(used),
-                    // A known id gets its first answer, as for everyone.
+                    // A known id gets the same response as the first time, as it would without producer numbers.
                     (Some(again), _, _) => again,
                     (None, true, true) => match last.sequence {
                         Some(sequence)
@@ -545,7 +546,7 @@ impl InterfaceModel {
             return Err(Refusal::UnknownDestination(c.destination.0));
         }
         if let Some((incarnation, sequence)) = c.position {
-            // The texts are core's own.
+            // These texts must match the ones in `ordo-core`.
             if incarnation.0 != 1 {
                 let text = format!("of incarnation {incarnation}; the interface's is 1");
                 return Err(Refusal::Position(text));
@@ -583,7 +584,8 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
-    /// From the first live change on, every stage keeps its number. The driver stays below the limit of lists.
+    /// Replaces the list of stages. From the first live change on, every stage keeps its number. The limit on the
+    /// number of stage lists is not modelled, because the driver stays below it.
     fn set_stages(&mut self, stages: &[StageConfig], is_live: bool) {
         let end = self.list[self.list.len() - 1];
         if is_live && self.stages.len() == end {
@@ -694,12 +696,14 @@ impl InterfaceModel {
                 .position(|there| there == name && !name.is_empty())
         };
         let places: Vec<Option<usize>> = new.iter().map(place).collect();
-        // The epoch and turn of a name never decrease, even if the destination is gone for a while.
+        // The epoch and turn under a destination name never decrease, even if the destination is removed and added
+        // again.
         let highest = self.destinations.iter().map(|d| d.epoch).max();
         let turn = self.destinations.iter().map(|d| d.turn).max();
         let some_go = !keeps_numbers && places.iter().flatten().count() < old.len();
         if self.level < FeatureLevel::V3 && !new.starts_with(&old) {
-            // Nothing is sent once more to a destination that has another's number now.
+            // Destinations are renumbered, so drop the kept payloads. Otherwise a resend could reach the wrong
+            // destination.
             self.payloads_gone = self.finished();
         }
         let mut added = Destination::default();
@@ -722,7 +726,7 @@ impl InterfaceModel {
             }
         }
         for message in &mut self.messages {
-            // A new destination begins at the watermark.
+            // A new destination starts at the watermark, so it passes over all released messages.
             let start = message.released.then_some(End::Passed);
             let end = |at: &Option<usize>| at.map_or(start, |at| message.ends[at]);
             let mut ends: Vec<_> = places.iter().map(end).collect();
@@ -744,7 +748,9 @@ impl InterfaceModel {
         })
     }
 
-    /// From level 8 on, removed destinations leave placeholders, if those that stay come first and keep their order.
+    /// Returns `wanted` with a nameless placeholder at the number of each removed destination, so that no destination
+    /// is renumbered. Returns `None` below feature level 8, if the remaining destinations do not come first in their
+    /// old order, or if the list would be too long.
     fn with_placeholders(&self, wanted: &InterfaceConfig) -> Option<InterfaceConfig> {
         let successor = |old: &DestinationConfig| {
             wanted
@@ -766,7 +772,7 @@ impl InterfaceModel {
             .then_some(config)
     }
 
-    /// The lowest checkpoint of these destinations.
+    /// Returns the lowest checkpoint among the given destinations, or the watermark if there are none.
     fn slowest(&self, numbers: &[usize]) -> u64 {
         numbers
             .iter()
@@ -775,7 +781,7 @@ impl InterfaceModel {
             .unwrap_or(self.watermark())
     }
 
-    /// Refuses a configuration under which what is held now would not be held any more.
+    /// Refuses a configuration that would end the hold of a currently held message.
     fn check_held(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
         let next = self.watermark() + 1;
         let still = |waits| match waits {

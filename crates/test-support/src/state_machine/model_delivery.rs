@@ -1,4 +1,4 @@
-//! The naive model's destinations: answers of consumers, and decisions of people about a head.
+//! The reference model of delivery: consumers' answers, and operators' decisions about a destination's head.
 
 use super::model::{DeadLetter, End, InterfaceModel, Sight, held_until, size_of};
 use ordo_core::limits::TRIES_MAX;
@@ -93,8 +93,8 @@ impl InterfaceModel {
         reply
     }
 
-    /// The receiver refused the head: it becomes a dead letter, or waits for an operator, as the destination is
-    /// configured.
+    /// Handles a receiver's refusal of the head. Depending on the destination's configuration, the message becomes a
+    /// dead letter or is held for an operator.
     fn refused(
         &mut self,
         (number, sequence): (usize, u64),
@@ -116,13 +116,14 @@ impl InterfaceModel {
         Ok(())
     }
 
-    /// True if one more refusal halts a destination.
+    /// Returns true if one more refusal would reach the destination's `halt_after_failures`.
     fn halts(&self, config: &InterfaceConfig, number: usize) -> bool {
         let limit = config.destinations[number].halt_after_failures;
         limit > 0 && self.destinations[number].failures + 1 >= limit
     }
 
-    /// The time at which a refused head is given up; `None` if only an operator does that.
+    /// Returns the time at which a head that was refused at `at` is given up, or `None` if only an operator can end the
+    /// hold.
     pub fn refused_until(&self, config: &InterfaceConfig, number: usize, at: u64) -> Option<u64> {
         if self.halts(config, number) {
             None
@@ -131,7 +132,7 @@ impl InterfaceModel {
         }
     }
 
-    /// A consumer has vanished, and may have got the head.
+    /// Records the loss of a consumer that may have received the head.
     pub fn lose_consumer(&mut self, c: &GrantEnd, name: &str, (now, wall): (u64, u64)) {
         let number = usize::from(c.destination.0);
         let Some(head) = c.lost.filter(|head| self.check_head(number, *head).is_ok()) else {
@@ -153,12 +154,13 @@ impl InterfaceModel {
         if !c.excused && (1..=there.losses).contains(&self.config.destinations[number].max_losses) {
             let attempts = there.attempts;
             let failure = (FailCause::DeliveryLosses, &reason);
-            // At the cap of dead letters it stays the head.
+            // If the dead letters are at their cap, this fails and the message remains the head.
             let _ = self.refused((number, head.0), failure, attempts, (now, wall));
         }
     }
 
-    /// Adds the last attempts without an answer to the history of a head that is about to be done.
+    /// Adds an event to the head's history for each recent attempt that ended in an outage or a lost consumer. Called
+    /// just before the destination moves past the head.
     pub fn note_attempts(&mut self, number: usize) {
         let head = self.checkpoint(number) + 1;
         if self.level >= FeatureLevel::V4 && self.sight(head, number) == Sight::Message {
@@ -212,7 +214,8 @@ impl InterfaceModel {
         })
     }
 
-    /// Returns an error unless a sequence is a message that its destination gets next.
+    /// Returns an error unless `given` is the destination's head, is released, and is a real message rather than a skip
+    /// marker.
     fn check_head(&self, number: usize, given: Sequence) -> Result<(), Refusal> {
         let watermark = Sequence(self.watermark());
         if given > watermark {
@@ -228,7 +231,7 @@ impl InterfaceModel {
         }
     }
 
-    /// An operator's decision about the head of a destination, or the end of the time that there was for one.
+    /// Applies an operator's decision about a destination's head, or the timeout of the hold on that head.
     pub fn resolve_delivery(
         &mut self,
         destination: DestinationNumber,
@@ -288,7 +291,7 @@ impl InterfaceModel {
         there.epoch += 1;
     }
 
-    /// Makes a released message a skip marker for one destination.
+    /// Cancels a released message for one destination, which then receives a skip marker instead.
     pub fn cancel_delivery(
         &mut self,
         destination: DestinationNumber,
@@ -377,7 +380,8 @@ impl InterfaceModel {
         self.kept_rejected.iter().any(|(kept, _)| *kept == sequence)
     }
 
-    /// Without the leader's help, the root of a finished copy is known only for the last one that keeps it.
+    /// Retains a message that was rejected late, together with the origin's payload. If the command does not name the
+    /// origin, the state machine knows the origin of a finished copy only for the last copy that retains the payload.
     fn keep_rejected(&mut self, note: &NoteDelivery) {
         let sequence = note.sequence.0;
         let message = self.message(sequence).expect("in range");
@@ -434,7 +438,7 @@ impl InterfaceModel {
         }
     }
 
-    /// The dead letter of a message as one destination would get it.
+    /// Builds the dead letter of a message for one destination, including any edit made for that destination.
     pub fn dead_letter_for(
         &self,
         (number, sequence): (usize, u64),
@@ -458,7 +462,7 @@ impl InterfaceModel {
         dead_letter
     }
 
-    /// Gives up the head. Without a reason, an operator has decided that.
+    /// Gives up the head and turns it into a dead letter. `reason` is `None` if an operator made the decision.
     fn reject_delivery(
         &mut self,
         (number, sequence): (usize, u64),

@@ -1,4 +1,4 @@
-//! The naive model's holds: of keys, for all destinations or for one, and of destinations by operators.
+//! The reference model of key holds, which apply to all destinations or to one, and of operator holds.
 
 use super::model::{DeadLetter, Held, InterfaceModel, Message, Sight, Status};
 use ordo_core::{
@@ -6,7 +6,7 @@ use ordo_core::{
     MessageKey, OnFailure, Refusal, Reply,
 };
 
-/// Reason in the dead letter of a parked message.
+/// The reason that is recorded in the dead letter of a parked message.
 pub const PARKED: &str = "an earlier message of its key failed";
 
 impl InterfaceModel {
@@ -26,7 +26,7 @@ impl InterfaceModel {
         });
     }
 
-    /// The dead letters that wait for the end of a hold.
+    /// Returns the dead letters that wait for the end of a key hold: the failed message and the parked ones.
     pub fn kept_by(&self, held: &Held) -> impl Iterator<Item = &DeadLetter> {
         self.dead_letters.iter().filter(|l| {
             let is_its = l.key.1 == held.scope && l.message.key.as_ref() == Some(&held.key);
@@ -34,14 +34,15 @@ impl InterfaceModel {
         })
     }
 
-    /// The parked ones among them, in order of their origins.
+    /// Returns the sequences that are parked under a key hold, ordered by origin.
     pub fn parked(&self, held: &Held) -> Vec<u64> {
         let mut parked: Vec<_> = self.kept_by(held).filter(|l| l.parked).collect();
         parked.sort_by_key(|l| (l.message.root, l.key));
         parked.iter().map(|l| l.key.0).collect()
     }
 
-    /// True if a message's key is held, and it is not earlier than all that wait for the decision.
+    /// Returns true if the message's key is held in `scope`, and a dead letter under that hold has the same or an
+    /// earlier origin.
     pub fn follows_held(&self, scope: Option<u8>, message: &Message) -> bool {
         self.hold(scope, message.key.as_ref())
             .is_some_and(|held| self.kept_by(held).any(|l| l.message.root <= message.root))
@@ -51,13 +52,14 @@ impl InterfaceModel {
         self.config.destinations[number].on_failure == OnFailure::HoldKey
     }
 
-    /// The messages behind a sequence that have a message's key and an earlier origin.
+    /// Returns the messages after `sequence` that have the same key as `of` and an earlier origin.
     fn earlier_behind(&self, sequence: u64, of: &Message) -> impl Iterator<Item = &Message> {
         let behind = self.messages.iter().skip(sequence as usize);
         behind.filter(|m| m.key.is_some() && m.key == of.key && m.root < of.root)
     }
 
-    /// True if the first unreleased message has to move behind an earlier origin of its key.
+    /// Returns true if releasing `head` would overtake an earlier origin of the same key that is further back in the
+    /// queue. The head must then move to the tail.
     pub fn overtakes(&self, head: &Message) -> bool {
         let passes_stages = |m: &Message| {
             m.only_for.is_some() || m.resend_of.is_none() && m.redriven_for().is_none()
@@ -75,7 +77,8 @@ impl InterfaceModel {
             && earlier.any(|m| passes_stages(m) && may_come(m))
     }
 
-    /// Holds the key of a message that a destination has just refused, or parks it under the hold that it had passed.
+    /// Holds the key of a message that a destination has just refused, if the destination holds keys. If the key is
+    /// already held, parks the new dead letter under the existing hold.
     pub fn hold_refused_key(&mut self, number: usize, sequence: u64) {
         let scope = Some(number as u8);
         let key = self.message_mut(sequence).key.clone();
@@ -91,7 +94,8 @@ impl InterfaceModel {
         self.destinations[number].screened = sequence;
     }
 
-    /// Lets each destination have the released messages that keep the order of their keys. Returns true if any got further.
+    /// Screens the released messages of each destination for key order, which makes them sendable. Returns true if any
+    /// destination advanced.
     pub fn screen(&mut self) -> bool {
         let mut has_moved = false;
         for number in 0..self.destinations.len() {
@@ -111,7 +115,8 @@ impl InterfaceModel {
             .max(self.destinations[number].screened)
     }
 
-    /// Parks a message for a destination, or moves it to the tail, if it has to. Returns false if there is no capacity.
+    /// Screens one message for a destination. Parks the message if its key is held, or moves it to the tail if it would
+    /// overtake an earlier origin. Returns false if the dead letters have no room for parking it.
     fn screen_one(&mut self, number: usize, sequence: u64) -> bool {
         let scope = Some(number as u8);
         let message = self.message(sequence).expect("it is released");

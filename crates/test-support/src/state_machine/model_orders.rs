@@ -1,4 +1,4 @@
-//! The naive model's orders that come in parts: a list of items each, and no sequence before they are finished.
+//! The reference model of multipart orders. An order is a list of items, and gets a sequence only when it is finished.
 
 use super::model::InterfaceModel;
 use ordo_core::limits::ORDER_ITEMS_MAX;
@@ -13,12 +13,12 @@ pub struct OrderModel {
     pub until: u64,
     pub expired: bool,
     pub key: Option<MessageKey>,
-    /// Key, hash and length of each item, in the order in which they came.
+    /// The items in order of arrival, as (key, digest, payload length).
     pub items: Vec<(String, Digest, usize)>,
 }
 
 impl OrderModel {
-    /// Bytes in the message that it becomes, with 16 for each item's tags and lengths.
+    /// Returns the size of the message that the order will become, counting 16 bytes per item for tags and lengths.
     pub fn bytes(&self) -> u64 {
         let bytes = self.items.iter();
         bytes

@@ -1,11 +1,11 @@
-//! What follows from an outcome in the naive model: messages are released, parked, passed over and finished.
+//! The reference model of the steps that follow an outcome: releasing, parking, passing over and finishing messages.
 
 use super::model::{DeadLetter, End, InterfaceModel, Message, Sight, Status, Waits, held_until};
 use super::model_holds::PARKED;
 use ordo_core::{EventKind, FailCause, FeatureLevel, GivenUp, InterfaceConfig, OnFailure};
 
 impl InterfaceModel {
-    /// Releases, passes over, finishes and resolves until nothing more follows.
+    /// Releases, passes over, finishes and screens messages until nothing changes any more. Runs after every command.
     pub fn settle(&mut self, now: u64) {
         while self.release_one() || self.pass_over_one() || self.finish_one(now) || self.screen() {}
         self.release_rejected();
@@ -18,7 +18,8 @@ impl InterfaceModel {
                 message.variant = false;
                 let own_id = message.id;
                 let sent_as = message.sent_as;
-                // A producer's last number is remembered for good.
+                // The variant expires here, but a producer's latest number is remembered permanently. Record the
+                // producer's own id with that number, instead of the derived id.
                 let producers = self.producers.iter_mut();
                 for producer in producers.filter(|there| there.message_id == own_id) {
                     producer.message_id = sent_as;
@@ -42,7 +43,7 @@ impl InterfaceModel {
                 .iter()
                 .all(|number| self.is_removed(usize::from(*number)))
         {
-            // The text is core's own.
+            // This text must match the one in `ordo-core`.
             let reason = "all destinations to which it was routed have been removed, so a retry fails again; route it anew with --from-original (`ordo dlq redrive`, or `ordo resolve edit` for a held key)";
             self.fail(next, FailCause::Rejected, reason);
             return true;
@@ -72,7 +73,7 @@ impl InterfaceModel {
         true
     }
 
-    /// What a message waits for that would be released next.
+    /// Returns the reason for which `message`, the first unreleased one, cannot be released yet, or `None` if it can.
     pub fn waits(&self, message: &Message) -> Option<Waits> {
         let fits = match message.status {
             Status::Pending => return Some(Waits::Stage),
@@ -90,7 +91,7 @@ impl InterfaceModel {
     }
 
     pub fn has_capacity_to_park(&self, message: &Message) -> bool {
-        // Its dead letter takes the place of the one that it redrives.
+        // If the message is a redrive, the new dead letter replaces the old one, so do not count the old one.
         let mut after = self.clone();
         after
             .dead_letters
@@ -100,7 +101,8 @@ impl InterfaceModel {
             && bytes <= self.config.dead_letter_bytes_max
     }
 
-    /// The decision that a message waits for under a configuration.
+    /// Returns the failure hold that `config` imposes on the message: until an operator decides, or until a time.
+    /// `None` if the message is not held.
     pub fn held_by(&self, message: &Message, config: &InterfaceConfig) -> Option<Waits> {
         let failed = matches!(message.status, Status::Failed(_));
         if !failed || message.given_up.is_some() || self.is_parked_next(message) {
@@ -117,9 +119,9 @@ impl InterfaceModel {
         Some(until.map_or(Waits::Operator, Waits::Until))
     }
 
-    /// True if a message that could be delivered, or failed, is to wait because its key is held.
+    /// Returns true if a ready or failed message must be parked on release, because its key is held.
     fn is_parked_next(&self, message: &Message) -> bool {
-        // A second delivery of an earlier origin passes the hold.
+        // A resend or a redrive for one destination passes the hold if its origin is earlier than the held messages.
         let is_resend = message.resend_of.is_some() && message.only_for.is_none();
         let may_pass = is_resend
             || message
@@ -191,7 +193,7 @@ impl InterfaceModel {
         true
     }
 
-    /// The dead letter of a message as it is now.
+    /// Builds a dead letter from the current state of a message.
     pub fn dead_letter_of(&self, sequence: u64, cause: FailCause, reason: &str) -> DeadLetter {
         let message = self.message(sequence).expect("in range").clone();
         let stage = self.stages.get(message.stage);
@@ -209,7 +211,7 @@ impl InterfaceModel {
         }
     }
 
-    /// Adds a dead letter, which replaces the one that its message redrove.
+    /// Adds a dead letter. If the message was itself a redrive, the new dead letter replaces the redriven one.
     pub fn add_dead_letter(&mut self, dead_letter: DeadLetter) {
         let old = dead_letter.message.redrive_of;
         self.dead_letters
@@ -217,7 +219,7 @@ impl InterfaceModel {
         self.dead_letters.push(dead_letter);
     }
 
-    /// Marks everything up to `through` as done for a consumer.
+    /// Acknowledges all sequences up to and including `through` for a destination.
     pub fn done(&mut self, destination: usize, through: u64, now: u64) {
         self.note_attempts(destination);
         for sequence in self.checkpoint(destination) + 1..=through {
@@ -248,7 +250,7 @@ impl InterfaceModel {
         self.moved_on(destination, now);
     }
 
-    /// Clears everything noted about the head, which is done.
+    /// Resets the destination's counters, edit and pause for the head, after the destination is done with that message.
     pub fn moved_on(&mut self, destination: usize, now: u64) {
         let there = &mut self.destinations[destination];
         there.attempts = 0;

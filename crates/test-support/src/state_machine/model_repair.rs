@@ -1,4 +1,5 @@
-//! What people do about messages in the naive model: decisions, redrives, cancellations, held keys, and sending once more.
+//! The reference model of operators' commands: decisions, redrives, cancellations, ending key holds, resends and
+//! reprocessing.
 
 use super::model::{Body, DeadLetter, InterfaceModel, Message, Status, Waits, size_of};
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use ordo_core::{
     Resolve, ResolveKey, Sequence, Turn, WatchKind, merge_headers,
 };
 
-/// Key of a dead letter.
+/// The key of a dead letter: the sequence, and the destination number if the message failed in delivery.
 type At = (u64, Option<u8>);
 
 pub fn key(key: DeadLetterKey) -> At {
@@ -31,7 +32,8 @@ impl InterfaceModel {
         }
     }
 
-    /// True if only a decision about its key, or its cancellation, changes a dead letter.
+    /// Returns true if the dead letter is under a key hold. Such a dead letter changes only through a decision about
+    /// the key, or by being cancelled.
     pub fn waits_for_its_key(&self, at: At) -> bool {
         self.held
             .iter()
@@ -44,7 +46,7 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
-    /// Keeps the id of a message that an operator gives up known for a day.
+    /// Keeps the id of a message known to deduplication for another day after an operator has given up on the message.
     fn retain_id(&mut self, root: u64, now: u64) {
         let is_known = self.is_known(root) || self.message_mut(root).variant;
         if is_known && self.level >= FeatureLevel::V3 {
@@ -76,7 +78,7 @@ impl InterfaceModel {
         }
     }
 
-    /// True if a rejection of this message is final under a setting.
+    /// Returns true if rejecting this message is a final rejection under the setting `on_reject`.
     pub fn is_final(&self, on_reject: OnReject, sequence: u64) -> bool {
         let message = self.message(sequence).expect("in range");
         on_reject == OnReject::Final
@@ -85,7 +87,7 @@ impl InterfaceModel {
             && message.resend_of.is_none()
     }
 
-    /// A stage's final rejection.
+    /// Applies a stage's final rejection, which fails the message without a dead letter.
     pub fn reject_finally(&mut self, sequence: u64, now: u64) {
         let message = self.message_mut(sequence);
         message.status = Status::Failed(FailCause::Rejected);
@@ -97,7 +99,7 @@ impl InterfaceModel {
         self.let_correct(root);
     }
 
-    /// All or none.
+    /// Discards several dead letters atomically: if one is refused, none is discarded.
     pub fn discard_many(&mut self, c: &DiscardDeadLetters, now: u64) -> Result<Reply, Refusal> {
         let mut keys = c.keys.clone();
         keys.sort();
@@ -111,7 +113,8 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
-    /// True if a dead letter's message goes back under its own sequence.
+    /// Returns true if the dead letter would be redriven under its own sequence, because it failed in a stage and is
+    /// not released yet.
     fn is_in_place(&self, at: At) -> bool {
         at.1.is_none() && !self.message(at.0).expect("it had a sequence").released
     }
@@ -177,7 +180,7 @@ impl InterfaceModel {
         message.redrive_of = Some(at);
     }
 
-    /// All or none.
+    /// Redrives several dead letters atomically: if one is refused, none is redriven.
     pub fn redrive_many(&mut self, c: &RedriveDeadLetters) -> Result<Reply, Refusal> {
         let mut keys = c.keys.clone();
         keys.sort();
@@ -209,7 +212,7 @@ impl InterfaceModel {
         })
     }
 
-    /// The first derived id, from where the last search ended, that is not known.
+    /// Derives an unused id from `old` for a copy of the message. The search continues from the counter `redrives`.
     pub fn derived_id(&mut self, old: MessageId) -> MessageId {
         loop {
             self.redrives += 1;
@@ -231,7 +234,7 @@ impl InterfaceModel {
         }
     }
 
-    /// Gives everything that enters again its new id.
+    /// Assigns a new derived id to each message that is about to re-enter at the tail.
     pub fn block(&mut self, members: Vec<At>) -> Vec<(At, MessageId)> {
         let mut block = Vec::new();
         for at in members {
@@ -247,8 +250,8 @@ impl InterfaceModel {
         block
     }
 
-    /// Appends messages once more, each with a new id: those that failed or were parked from their dead letters, the
-    /// others as they are.
+    /// Appends a copy of each message under the new id. A failed or parked message is copied from its dead letter, and
+    /// any other message from its current state.
     pub fn reenter(&mut self, block: Vec<(At, MessageId)>) {
         for ((sequence, _), _) in &block {
             let message = self.message_mut(*sequence);
@@ -290,7 +293,7 @@ impl InterfaceModel {
         }
     }
 
-    /// Appends a message that the system made from another one.
+    /// Appends a copy of a message at the tail, after resetting the fields that a copy does not inherit.
     fn push_made(&mut self, mut message: Message) {
         message.ends = vec![None; self.destinations.len()];
         message.released = false;
@@ -311,7 +314,7 @@ impl InterfaceModel {
         self.push(message);
     }
 
-    /// Stores other contents for a message and everything made of it. Returns them, with the number of the edit.
+    /// Stores edited contents for the origin `root`. Returns the number of the edit and the new contents.
     pub fn edit(&mut self, root: u64, edit: &Edit) -> (u16, Body) {
         let stored = self.stored.iter().filter(|(of, _, _)| *of == root);
         let number = stored
@@ -375,7 +378,8 @@ impl InterfaceModel {
         }
     }
 
-    /// A decision about a dead letter may name the turn of a message that is not released.
+    /// Checks the turn that a command for a dead letter may name. If a turn is given, the message must be unreleased
+    /// and in that turn.
     pub fn check_seen(&self, sequence: Sequence, given: Option<Turn>) -> Result<(), Refusal> {
         let Some(given) = given else { return Ok(()) };
         match Turn(self.check_unreleased(sequence)?.turn) {
@@ -384,7 +388,7 @@ impl InterfaceModel {
         }
     }
 
-    /// A decision about a message that failed and is not released.
+    /// Applies an operator's decision about an unreleased message, or the timeout of the message's hold.
     pub fn resolve(&mut self, c: &Resolve, now: u64) -> Result<Reply, Refusal> {
         let sequence = c.sequence.0;
         let message = self.check_unreleased(c.sequence)?;
@@ -449,7 +453,7 @@ impl InterfaceModel {
         message.events.push(EventKind::GivenUp);
     }
 
-    /// Failures in a row are counted from zero again once an operator has decided about the first unreleased message.
+    /// Resets the count of consecutive failures if the operator's decision is about the first unreleased message.
     fn decided(&mut self, sequence: u64) {
         if sequence == self.watermark() + 1 {
             self.failures = 0;
@@ -477,7 +481,7 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
-    /// Cancels a message that waits for its key.
+    /// Cancels a message whose dead letter is under a key hold.
     pub fn cancel_kept(&mut self, c: &Cancel, now: u64) -> Reply {
         let at = (c.sequence.0, c.destination.map(|d| d.0));
         let root = self.message_mut(at.0).root;
@@ -485,14 +489,14 @@ impl InterfaceModel {
         self.dead_letters.retain(|l| l.key != at);
         self.tell(at.0, at.1.map(usize::from), WatchKind::Cancelled);
         self.message_mut(at.0).events.push(EventKind::Cancelled);
-        // A hold ends with the last message that waits for its end.
+        // A key hold ends once no dead letter waits under it.
         let mut held = self.held.clone();
         held.retain(|held| self.kept_by(held).next().is_some());
         self.held = held;
         Reply::Done
     }
 
-    /// Messages of a key that are not released and could still be delivered.
+    /// Returns the unreleased sequences of `key` that could still be delivered.
     fn unreleased_of(&self, key: &MessageKey) -> Vec<u64> {
         let of_key = |sequence: &u64| {
             let message = self.message(*sequence).expect("in range");
@@ -508,7 +512,7 @@ impl InterfaceModel {
             .collect()
     }
 
-    /// Ends the hold of a key: everything of it that is not delivered enters again.
+    /// Ends the hold of a key, and appends copies of the key's undelivered messages in origin order.
     pub fn resolve_key(&mut self, c: &ResolveKey) -> Result<Reply, Refusal> {
         let scope = c.destination.map(|d| d.0);
         let held = self.hold(scope, Some(&c.key)).cloned();
@@ -545,7 +549,8 @@ impl InterfaceModel {
         Ok(Reply::Reentered { first, messages })
     }
 
-    /// Messages that enter again because a stage gives one of them a key, and earlier ones of that key are behind it.
+    /// Returns the messages that must re-enter at the tail, with their new ids, when a stage gives `sequence` the key
+    /// `key` while an earlier origin of that key is further back in the queue.
     pub fn block_behind(&mut self, sequence: u64, key: &MessageKey) -> Vec<(At, MessageId)> {
         let root_of = |s: u64| self.message(s).expect("in range").root;
         let root = root_of(sequence);
@@ -560,7 +565,8 @@ impl InterfaceModel {
         self.block_by_origin(members.into_iter().map(|s| (s, None)).collect())
     }
 
-    /// Refuses messages that a destination is not done with, or that are no longer kept.
+    /// Returns an error if the destination has not acknowledged one of the messages, or if a message's payload or
+    /// record has expired.
     fn check_done_with(
         &self,
         destination: DestinationNumber,
@@ -579,7 +585,8 @@ impl InterfaceModel {
         Ok(())
     }
 
-    /// Copies of finished messages for these destinations, and the reply to appending them.
+    /// Builds copies of `messages` for the destinations in `named`, and the reply to return once the caller has
+    /// appended them.
     fn copies(
         &mut self,
         messages: &[ResendMessage],
@@ -611,7 +618,7 @@ impl InterfaceModel {
         Ok((block, Reply::Reentered { first, messages }))
     }
 
-    /// Sends delivered messages to one destination once more.
+    /// Resends delivered messages to one destination.
     pub fn resend(&mut self, c: &Resend) -> Result<Reply, Refusal> {
         let number = c.destination.0;
         self.check_done_with(c.destination, &c.messages)?;
@@ -633,7 +640,7 @@ impl InterfaceModel {
         Ok(reply)
     }
 
-    /// Sends originals through the stages again: each origin once, and in their order.
+    /// Sends originals through the stages again, each origin once and in origin order.
     pub fn reprocess(&mut self, c: &Reprocess) -> Result<Reply, Refusal> {
         let first_of = |root| c.messages.iter().find(|(it, _)| it.body.origin().0 == root);
         let (messages, originals): (Vec<_>, Vec<_>) =

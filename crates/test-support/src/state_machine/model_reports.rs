@@ -1,4 +1,4 @@
-//! The naive model's stages: reports, losses, deferrals and outages.
+//! The reference model of stages: reports, losses, deferrals and outages.
 
 use super::model::{InterfaceModel, Message, Outage, Status, size_of};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ impl Message {
         self.stage = list[0];
     }
 
-    /// Forgets what counted in one stage only.
+    /// Resets the counters and times that apply to a single stage.
     pub fn begin_again(&mut self) {
         self.attempts = 0;
         self.losses = 0;
@@ -34,7 +34,7 @@ impl Message {
     }
 }
 
-/// The parts of a `complete`.
+/// The fields of an `Outcome::Complete`.
 struct Done<'a> {
     payload: Option<&'a Bytes>,
     headers: &'a [Header],
@@ -43,7 +43,8 @@ struct Done<'a> {
 }
 
 impl InterfaceModel {
-    /// Returns an error unless a report counts (guarantee 11).
+    /// Returns an error unless the message is pending in `stage` and the report's turn is valid (guarantee 11). With
+    /// `any_turn`, every turn since the message entered the stage is valid.
     fn check_report(
         &self,
         sequence: Sequence,
@@ -280,7 +281,8 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
-    /// Ends the time for which a pending message, or its stage, waits. Returns false if there is none.
+    /// Ends a pending message's backoff or deferral, and the pause of its stage. Returns false if there was no delay to
+    /// end.
     pub fn end_delay(&mut self, sequence: u64, now: u64) -> bool {
         let message = &mut self.messages[sequence as usize - 1];
         if message.status != Status::Pending {
@@ -307,7 +309,8 @@ impl InterfaceModel {
         (message.status == Status::Pending && message.stage == stage).then_some(sequence)
     }
 
-    /// Makes a dead letter of its stage's suspect. Returns false for any other message.
+    /// Fails the message if it is its stage's suspect, which is the first message that was reported unavailable.
+    /// Returns false for any other message.
     pub fn skip_suspect(&mut self, sequence: u64, now: u64) -> bool {
         let stage = self.message_mut(sequence).stage;
         if self.suspect(stage) != Some(sequence) {
@@ -324,7 +327,7 @@ impl InterfaceModel {
             message.given_up = Some(ordo_core::GivenUp::ByOperator);
             message.events.push(EventKind::GivenUp);
         }
-        // The text is core's own.
+        // This text must match the one in `ordo-core`.
         self.fail(
             sequence,
             FailCause::Rejected,
@@ -382,14 +385,15 @@ impl InterfaceModel {
 
     fn fail_at_deadline(&mut self, sequence: u64) {
         let times = self.message(sequence).expect("it is pending").deferrals;
-        // The text is core's own.
+        // This text must match the one in `ordo-core`.
         let reason = format!("deferred {times} times; the stage's deadline has passed");
         let message = self.message_mut(sequence);
         message.events.push(EventKind::Expired);
         self.fail(sequence, FailCause::Deadline, &reason);
     }
 
-    /// The message with which a suspended stage is tried, unless it has gone on otherwise.
+    /// Returns the sequence that is probing a suspended stage, or `None` if there is no probe or the message has since
+    /// changed stage, status or turn.
     pub fn probe(&self, stage: usize) -> Option<u64> {
         let (sequence, turn) = self.stages.get(stage)?.outage.as_ref()?.probe?;
         let message = self.message(sequence).expect("it was pending");
@@ -443,7 +447,8 @@ impl InterfaceModel {
         });
     }
 
-    /// The next pause is twice as long as the last one, or as long as the worker asked.
+    /// Extends the outage after a failed probe. The next pause is twice the last one, or the `asked` milliseconds if
+    /// that is longer, up to `pause_ms_max`.
     fn probe_failed(&mut self, stage: usize, asked: u64, reason: Option<&String>, now: u64) {
         let last = self.stages[stage]
             .outage

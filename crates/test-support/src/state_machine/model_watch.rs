@@ -1,23 +1,23 @@
-//! What the naive model tells those who watch: how each message ends for each destination, and what people decide about
-//! its dead letters.
+//! The watch events that the reference model expects: how each message ends at each destination, and what operators
+//! decide about dead letters.
 
 use super::model::{InterfaceModel, Message, Sight, Status};
 use ordo_core::{InterfaceId, Sequence, WatchEvent, WatchKind};
 
-/// What became of a message.
+/// A watch event that the model expects, with the interface and destination that the event belongs to.
 #[derive(Clone, Debug)]
 pub struct ExpectedEvent {
     pub interface: InterfaceId,
     pub interface_name: String,
-    /// Name of the destination; empty for all of them.
+    /// The destination's name, or empty if the event concerns all destinations.
     pub destination: String,
     pub event: WatchEvent,
-    /// True if it was made from a delivered message, to send that once more.
+    /// True if the message is a resent or reprocessed copy.
     pub is_resend: bool,
 }
 
 impl InterfaceModel {
-    /// Tells what became of a message, for one destination or for all.
+    /// Emits a watch event about a message, for one destination or, with `None`, for all.
     pub fn tell(&mut self, sequence: u64, destination: Option<usize>, kind: WatchKind) {
         let message = self.message(sequence).expect("in range");
         let may_come = match kind {
@@ -49,7 +49,7 @@ impl InterfaceModel {
         self.watch_events.push(expected);
     }
 
-    /// Tells how a message ends for a destination whose consumer acknowledges it.
+    /// Emits the watch event for a message that the destination's consumer acknowledges: delivered or skipped.
     pub fn tell_end(&mut self, sequence: u64, destination: usize) {
         let kind = match self.sight(sequence, destination) {
             Sight::Message => WatchKind::Delivered,
@@ -59,7 +59,8 @@ impl InterfaceModel {
         self.tell(sequence, Some(destination), kind);
     }
 
-    /// True while a dead letter, or another message that is not done, was made of the same one.
+    /// Returns true if the message may still be delivered later, because its origin has a dead letter or another
+    /// unfinished copy.
     fn may_come(&self, sequence: u64) -> bool {
         let root = self.message(sequence).expect("in range").root;
         let of_it = |message: &Message| message.root == root;

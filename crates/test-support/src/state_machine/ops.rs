@@ -1,34 +1,37 @@
-//! Small random choices of which the driver makes commands.
+//! The small random choices from which the driver builds commands.
 
 use super::bench::Replica;
 
-/// Position of the next entry.
+/// The proposal position of the next entry, relative to the last applied one.
 #[derive(Clone, Copy, Debug)]
 pub enum Place {
     Next,
-    /// Follows a lost proposal of the same run.
+    /// The entry follows a lost proposal of the same run.
     Gap,
     NewRun,
-    /// Begins a new run whose first proposal was lost.
+    /// The entry belongs to a new run whose first proposal was lost.
     NewRunGap,
     NewTerm,
-    /// Was applied already, or belongs to a run that is void.
+    /// The position was already applied, or belongs to a superseded run.
     Old,
 }
 
-/// A command in terms of the state it meets: most make sense there, some don't.
+/// A command, described relative to the state in which it will be applied. Most operations yield valid commands, and
+/// some deliberately do not.
 #[derive(Clone, Debug)]
 pub enum Op {
     Ingest {
-        /// From [`DERIVED`] on, an id that the system derives, or will derive: see [`message_id`].
+        /// Selects the message id. Values from [`DERIVED`] on select an id that Ordo has derived or will derive for a
+        /// copy: see [`message_id`].
         id: u8,
-        /// 0 for its own payload, or which other one.
+        /// 0 for the payload that belongs to the id. Other values select a conflicting payload.
         other_payload: u8,
         headers: bool,
         numbered: Option<(bool, i8)>,
-        /// The session, and its distance from the next sequence to the last one whose answer it says it has received.
+        /// The producer session, and how far the last response that the session claims to have received lags behind the
+        /// next sequence.
         session: Option<(u8, u8)>,
-        /// Which of a few keys it has, if any.
+        /// Selects one of a few message keys, or no key.
         key: Option<u8>,
     },
     Refuse {
@@ -36,7 +39,7 @@ pub enum Op {
         producer: bool,
         off: i8,
     },
-    /// A producer's numbers go on from elsewhere; 0: they start again.
+    /// Sets a producer's last number to `to`. With 0, the numbering starts over.
     Renumber {
         producer: bool,
         off: i8,
@@ -66,9 +69,9 @@ pub enum Op {
     /// A decision by an operator about a destination's head.
     Decide {
         destination: u8,
-        /// Gives up the head; otherwise ends the pause.
+        /// True to skip the head, false to resume delivery.
         skip: bool,
-        /// Names an earlier turn.
+        /// Whether the command names a stale turn.
         old: bool,
         off: i8,
     },
@@ -98,29 +101,29 @@ pub enum Op {
     Create {
         name: u8,
     },
-    /// Another interface takes its place at once.
+    /// Deletes the interface, and creates a replacement in the same entry.
     Delete {
         discard: bool,
     },
-    /// The leader tries a suspended stage.
+    /// The leader starts a probe of a suspended stage.
     Probe {
-        /// Names an earlier generation.
+        /// Whether the command names a stale generation of the stage.
         old: bool,
-        /// Not the first message in the stage, but this one.
+        /// The offset of the probe from the first pending message in the stage.
         other: u8,
     },
-    /// The leader ends a deferral.
+    /// The leader fails a deferred message whose deadline has passed.
     Expire {
         which: u16,
         old: bool,
     },
-    /// A decision about a failed message that is not released, or the end of the first one's hold.
+    /// An operator's decision about a failed, unreleased message, or the timeout of the first such message's hold.
     Resolve {
         which: u16,
         turn: Named,
         choice: Choice,
     },
-    /// A decision about what a destination's receiver refused, or the end of its hold.
+    /// An operator's decision about a head that the receiver refused, or the timeout of that hold.
     ResolveDelivery {
         destination: u8,
         turn: Named,
@@ -133,39 +136,40 @@ pub enum Op {
         choice: Choice,
     },
     Cancel {
-        /// Distance from the first message that is not done.
+        /// The offset of the target from the first unfinished message.
         at: i8,
         destination: Option<u8>,
     },
     RedriveMany {
-        /// Bit set of the dead letters.
+        /// A bit set that selects the dead letters.
         which: u16,
         off: bool,
     },
     Resend {
         destination: u8,
-        /// Distance of the first message from the last one that is done.
+        /// How many sequences before the last finished message the resent range begins.
         back: u8,
         count: u8,
     },
-    /// Reprocesses finished messages, whatever became of them. The fields are as above, with a bit set of destinations.
+    /// Reprocesses `count` finished messages, whatever their outcome, starting `back` sequences before the last
+    /// finished one. `destinations` is a bit set.
     Reprocess {
         destinations: u8,
         back: u8,
         count: u8,
     },
-    /// Dismisses one late rejection, or all.
+    /// Dismisses one late rejection of a destination, or all if `which` is `None`.
     Dismiss {
         destination: u8,
         which: Option<u16>,
     },
-    /// A command's relative of feature level 5, such as a redrive from the original or a note that rejects.
+    /// The feature level 5 variant of the inner operation, such as a redrive from the original or a late rejection.
     OfLevel5(Box<Op>),
-    /// An order that comes in parts.
+    /// One step of a multipart order.
     Order {
         id: u8,
         what: Part,
-        /// Finished or abandoned by an operator.
+        /// Whether an operator, rather than the producer, finishes or abandons the order.
         by_hand: bool,
     },
     /// Begins or ends the operator hold of one destination, or of all.
@@ -173,29 +177,29 @@ pub enum Op {
         destination: Option<u8>,
         end: bool,
     },
-    /// Sets the first sequence to one more than this.
+    /// Sets the interface's first sequence to this value plus one.
     FirstSequence(u16),
-    /// Switches back, or over.
+    /// Switches the interface back to another system (true), or over to Ordo (false).
     Forwarding(bool),
-    /// An operator's command, which leaves a trace.
+    /// The inner operation, given by an operator, so that it leaves an audit row.
     Operated(Box<Op>),
-    /// An operator changes the cluster's members.
+    /// Records an operator's change of cluster membership in the audit log.
     Member,
 }
 
-/// What happens to an order.
+/// One step in building a multipart order.
 #[derive(Clone, Copy, Debug)]
 pub enum Part {
     Begin,
-    /// Adds one of a few items, with its own payload or another one.
+    /// Adds one of a few items. If the flag is set, the item has a conflicting payload.
     Add(u8, bool),
-    /// Names the right number of items, or another one.
+    /// Finishes the order, stating the correct number of items (true) or a wrong one (false).
     Finish(bool),
     Abandon,
     Expire,
 }
 
-/// The turn that a decision names.
+/// Selects the turn that an operator's decision names: the current turn, a stale one, or none.
 #[derive(Clone, Copy, Debug)]
 pub enum Named {
     Current,
@@ -207,27 +211,28 @@ pub enum Named {
 pub enum Choice {
     Retry,
     Skip,
-    /// With headers, or without.
+    /// Edits the message, and also sets headers if the flag is true.
     Edit(bool),
     TimeUp,
 }
 
-/// First of the derived ids; those below are a producer's own.
+/// The lowest id number that stands for an id derived by Ordo. Lower numbers stand for producers' ids.
 pub const DERIVED: u8 = 20;
-/// Number of ids to choose from.
+/// The number of distinct message ids that operations can select.
 pub const IDS: u8 = DERIVED + 12;
 
-/// Error in a report.
+/// A deliberate error in a worker's report: a wrong turn, stage or sequence.
 #[derive(Clone, Copy, Debug)]
 pub enum Off {
     Right,
-    /// Names an earlier turn.
+    /// The report names a turn that is this many turns too old.
     Turn(u8),
     Future,
     Stage(u8),
     Sequence(u8),
 }
 
+/// The outcome that a worker reports, or the loss of the worker.
 #[derive(Clone, Copy, Debug)]
 pub enum What {
     Complete {
@@ -243,15 +248,16 @@ pub enum What {
         timed_out: bool,
         excused: bool,
     },
-    /// For so many milliseconds, with a state or without.
+    /// Defers the message for this many milliseconds, with a defer state if the flag is true.
     Defer(u16, bool),
     Unavailable {
         after_ms: u16,
-        /// Of an assignment made before the stage was last suspended or resumed.
+        /// Whether the report belongs to an assignment from before the stage was last suspended or resumed.
         late: bool,
     },
 }
 
+/// A consumer's answer. The numbers are delays in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub enum How {
     Ack,
@@ -260,43 +266,46 @@ pub enum How {
     Unavailable(u16),
 }
 
+/// A change to an interface's configuration.
 #[derive(Clone, Copy, Debug)]
 pub enum Change {
-    /// Changes only limits.
+    /// Sets the caps on the number and bytes of dead letters.
     Caps(u8, u16),
     AddDestination,
     DropDestination,
     Stages(u8),
-    /// A live change. Each pair of bits names a stage, or none.
+    /// Changes the stages without draining the interface. Each pair of bits selects a stage, or none.
     LiveStages(u8),
-    /// See [`Shape::rules`].
+    /// Changes the failure handling, as described at [`Shape::rules`].
     Rules(u8),
-    /// Settings of levels 3 to 5. Bits 0 and 1 hold keys for the first destination and for the others, bit 2 sets their
-    /// `max_losses`, bit 3 their `halt_after_failures`, bit 4 `keep_original`, and bit 5 `keep_payload`.
+    /// Changes the settings of feature levels 3 to 5. Bits 0 and 1 enable key holds for the first destination and for
+    /// the others. Bit 2 sets the destinations' `max_losses`, bit 3 their `halt_after_failures`, bit 4 `keep_original`,
+    /// and bit 5 `keep_payload`.
     LaterRules(u8),
-    /// Each bit makes the rejections of a stage final, and from bit 4 on those of a destination.
+    /// Makes rejections final. Bits 0 to 3 select stages, and bits 4 to 7 destinations.
     FinalRejections(u8),
     Paused(bool),
     Draining(bool),
     Same,
 }
 
-/// An interface to begin with.
+/// The initial configuration of a generated interface.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub stages: u8,
     pub destinations: u8,
-    /// What becomes of failures: bits 0 and 1 choose `on_failure`, bit 2 gives it to destinations as well, bit 3 sets
-    /// `hold_key`, bit 4 `halt_after_failures`, bit 5 `keep_payload`, bit 6 finds messages by id and header.
+    /// Failure handling, as bits. Bits 0 and 1 choose `on_failure`, and bit 2 applies that choice to the destinations
+    /// too. Bit 3 sets `hold_key`, bit 4 `halt_after_failures`, and bit 5 `keep_payload`. Bit 6 indexes messages by id
+    /// and header.
     pub rules: u8,
 }
 
-/// One entry.
+/// The random choices for one log entry.
 #[derive(Clone, Debug)]
 pub struct Step {
     pub place: Place,
     pub passed_ms: u64,
-    /// True if the leader's clock went back.
+    /// True if the entry's cluster time is in the past, as if the leader's clock had gone back.
     pub behind: bool,
     pub replica: Replica,
     pub ops: Vec<(u8, Op)>,

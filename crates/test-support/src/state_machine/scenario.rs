@@ -1,5 +1,5 @@
-//! Scenarios in words: one command or question a line, `->` and what it answers. Every command runs on the bench,
-//! so that the model, the store and the second replica follow each scenario too.
+//! A small language for state machine tests. Each line has a command or a query, then `->` and the expected answer.
+//! Every command runs on the test bench, so each scenario also checks the model, the store and the second replica.
 //!
 //! ```text
 //! interface lab stages=check,send to=his,ris    names of stages and destinations; also attempts= losses= backoff=
@@ -44,9 +44,9 @@
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE|outcome=failed
 //! ```
 //!
-//! Two short forms are for set-up. `interface .. granted` also grants every destination, each of which must answer
-//! `epoch 1 after 0`. `ingest`, `complete`, `reject`, `filter` and `grant` take a list, as in `ingest a,b -> 1, 2`: each
-//! item gets its own entry, and an answer that repeats the previous one is left out.
+//! Two shorthands help with setup. `interface .. granted` also grants every destination, each of which must answer
+//! `epoch 1 after 0`. `ingest`, `complete`, `reject`, `filter` and `grant` take a list, as in `ingest a,b -> 1, 2`:
+//! each item gets its own entry, and an answer that repeats the previous one is left out.
 
 use super::bench::{Bench, Replica};
 use super::scenario_config::config;
@@ -64,19 +64,19 @@ use ordo_core::{
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Runs a scenario; panics at the first line with another answer than expected.
+/// Runs a scenario. Panics at the first line whose answer differs from the expected one.
 pub fn run(text: &str) {
     play(text);
 }
 
-/// The same, to look at what it leaves behind.
+/// Runs a scenario like `run`, and returns the final state for further inspection.
 pub fn play(text: &str) -> Scenario {
     let mut scenario = Scenario::default();
     play_on(&mut scenario, text);
     scenario
 }
 
-/// Runs further lines of a scenario.
+/// Runs more lines on an existing scenario.
 pub fn play_on(scenario: &mut Scenario, text: &str) {
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if line.starts_with('#') {
@@ -98,9 +98,9 @@ pub struct Scenario {
     /// The log index at the last `mark`.
     marked_index: u64,
     position: Option<RunPosition>,
-    /// The names from which ids were derived.
+    /// Maps each message id back to the name that the scenario uses for the message.
     pub names: BTreeMap<MessageId, String>,
-    /// The last entry that a watch has reported.
+    /// The log index of the last entry whose events a `watch` line has reported.
     pub watched_through: u64,
 }
 
@@ -117,7 +117,7 @@ impl<'a> Words<'a> {
             .unwrap_or_else(|| panic!("{:?} lacks a word", self.0))
     }
 
-    /// The words from one on.
+    /// Returns the words from index `i` on.
     pub fn rest(&self, i: usize) -> Self {
         Words(self.0[i..].to_vec())
     }
@@ -205,12 +205,12 @@ impl<'a> Words<'a> {
     }
 }
 
-/// An id derived from a name.
+/// Derives a deterministic UUID from a name.
 pub fn id_of(name: &str) -> Uuid {
     Uuid::new_v5(&Uuid::nil(), name.as_bytes())
 }
 
-/// A hash of ingested bytes, good enough for tests.
+/// Hashes a payload into a digest that is good enough for tests.
 pub fn digest_of(payload: &[u8]) -> Digest {
     Digest(*Uuid::new_v5(&Uuid::nil(), payload).as_bytes())
 }
@@ -294,7 +294,7 @@ impl Scenario {
         }
     }
 
-    /// Runs a line once for each item of the list that is its second word.
+    /// Runs a line whose second word is a comma-separated list, once for each item.
     fn for_each_item(&mut self, words: &Words<'_>) -> String {
         let mut answers = Vec::new();
         for item in words.at(1).split(',') {
@@ -644,7 +644,8 @@ impl Scenario {
         }
     }
 
-    /// The named sequences must be unfinished origins. Replacements are asked for the first destination.
+    /// Builds the command for a `repair` line. The sequences in the line must be unfinished origins, and replacements
+    /// are routed to the first destination.
     fn repair(&self, words: &Words<'_>) -> Command {
         let interface = self.interface();
         let step = match words.at(2) {
@@ -724,7 +725,8 @@ impl Scenario {
         })
     }
 
-    /// What a leader reads of messages that are to be sent again. Of those that are forgotten it makes something up.
+    /// Reads the records of messages for a resend, as a leader would. Uses placeholder values for a message without a
+    /// record.
     fn delivered(&self, sequences: std::ops::RangeInclusive<u64>) -> Vec<ResendMessage> {
         let id = self.interface().id;
         let message = |sequence| {
@@ -749,7 +751,7 @@ impl Scenario {
         stage.unwrap_or_else(|| StageNumber(name.parse().expect("a stage")))
     }
 
-    /// A report, with the outcomes after each `then` as its chain.
+    /// Builds a report from a line. The outcomes that follow each `then` become the report's chain.
     fn report(&self, words: &Words<'_>) -> Command {
         let mut parts = words
             .0

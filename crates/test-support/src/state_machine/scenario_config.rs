@@ -1,9 +1,9 @@
-//! Configurations of interfaces in scenarios.
+//! Parses interface configurations in scenarios.
 
 use super::scenario::Words;
 use ordo_core::{DestinationConfig, InterfaceConfig, OnFailure, OnReject, StageConfig};
 
-/// Reads an interface's configuration from words.
+/// Parses an interface's configuration from the words of a scenario line.
 pub fn config(words: &Words<'_>) -> InterfaceConfig {
     let mut config = InterfaceConfig::default();
     let on_reject = if words.has("final") {

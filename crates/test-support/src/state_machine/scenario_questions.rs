@@ -1,4 +1,4 @@
-//! Questions of scenarios, which read the state and the store.
+//! The queries of the scenario language, which read the state and the store.
 
 use super::scenario::id_of;
 use super::scenario::{Scenario, Words};
@@ -8,7 +8,7 @@ use ordo_core::{
 };
 
 impl Scenario {
-    /// Answers a question about the state.
+    /// Answers a query line, such as `watermark` or `slot 3`.
     pub fn question(&self, words: &Words<'_>) -> String {
         let interface = self.interface();
         match words.at(0) {
@@ -115,7 +115,8 @@ impl Scenario {
         }
     }
 
-    /// The messages of all interfaces that wait for a breaker, each as its interface's name and its sequence.
+    /// Lists the messages of all interfaces that wait for a circuit breaker, each as interface name followed by
+    /// sequence.
     pub fn waiting(&self) -> String {
         let mut names = Vec::new();
         for interface in self.bench.state.interfaces() {
@@ -137,7 +138,7 @@ impl Scenario {
         names.join(" ")
     }
 
-    /// The messages that outages have failed, named in the same way.
+    /// Lists the messages that failed during outages, each as interface name followed by sequence.
     pub fn casualties(&self) -> String {
         let state = &self.bench.state;
         let all = state
@@ -151,7 +152,7 @@ impl Scenario {
         names.join(" ")
     }
 
-    /// The listed final rejections, named in the same way.
+    /// Lists the final rejections that are listed for an operator, each as interface name followed by sequence.
     pub fn listed(&self) -> String {
         let listed = self.bench.state.interfaces().flat_map(|interface| {
             let keys = interface.listed_rejections.keys();
@@ -162,7 +163,7 @@ impl Scenario {
         names.join(" ")
     }
 
-    /// `yes` if the alarm of any dependency is raised.
+    /// Returns `yes` if any dependency's circuit breaker has raised an alarm, and `no` otherwise.
     pub fn failing(&self) -> String {
         let state = &self.bench.state;
         let mut breakers = state.breakers().iter();
@@ -170,7 +171,8 @@ impl Scenario {
         if is_failing { "yes" } else { "no" }.to_owned()
     }
 
-    /// Content that the destination's consumer would get now.
+    /// Renders what the destination's consumer would receive now: `3` for a message, `skip 3` for a skip marker, and
+    /// `(3)` for a message that is not routed to the destination.
     fn see(&self, number: DestinationNumber) -> String {
         let interface = self.interface();
         let destination = interface.destination(number).expect("it was named");

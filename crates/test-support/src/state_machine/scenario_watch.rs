@@ -1,5 +1,5 @@
-//! What operators do in scenarios, and questions about what happened: what became of messages, and which of them have a
-//! key, a header or an id.
+//! The scenario lines `by`, `watch` and `find`: operators' commands, watch events, and index lookups by key, header or
+//! id.
 
 use super::scenario::id_of;
 use super::scenario::{Scenario, Words};
@@ -9,7 +9,7 @@ use ordo_core::{
 };
 
 impl Scenario {
-    /// What an operator does, and why.
+    /// Builds the command for a `by NAME: COMMAND` line, with the operator's name and reason for the audit log.
     pub fn operated(&mut self, words: &Words<'_>) -> Command {
         let actor = words.at(1).trim_end_matches(':').to_owned();
         let why = words.value("why").unwrap_or_default().to_owned();
@@ -30,8 +30,8 @@ impl Scenario {
         }
     }
 
-    /// What became of messages since the last time, or all that is kept of it. Each has the name under which it was
-    /// ingested first.
+    /// Renders the watch events since the previous `watch` line, or with `all`, every retained event. Each message
+    /// appears under the name with which it was first ingested.
     pub fn watch(&mut self, words: &Words<'_>) -> String {
         let from = if words.has("all") {
             0
@@ -58,7 +58,7 @@ impl Scenario {
         events.collect::<Vec<_>>().join(", ")
     }
 
-    /// The messages that are found by a term.
+    /// Lists the sequences that the index has for the search term of a `find` line.
     pub fn find(&self, words: &Words<'_>) -> String {
         let interface = self.interface();
         let (kind, value) = words.at(1).split_once('=').expect("find KIND=VALUE");

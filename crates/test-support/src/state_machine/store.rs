@@ -1,4 +1,4 @@
-//! The simplest possible store: the output of `take_mutations`, folded into an ordered map.
+//! A minimal state store for tests: an ordered map to which the output of `take_mutations` is applied.
 
 use bytes::Bytes;
 use ordo_core::{
@@ -8,11 +8,11 @@ use ordo_core::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Rows in key order.
+/// A minimal state store, which keeps the decoded rows in an ordered map.
 #[derive(Clone, Default)]
 pub struct Store {
     pub rows: BTreeMap<Key, Row>,
-    /// Texts of the rows, but for those that changed since.
+    /// A cache of each row's text form. The entries for the keys in `changed` are stale.
     texts: BTreeMap<Key, String>,
     changed: Vec<Key>,
 }
@@ -29,7 +29,7 @@ impl Store {
         }
     }
 
-    /// Writes the changes of `state` since the last call.
+    /// Takes the pending mutations from `state` and writes them.
     pub fn take(&mut self, state: &mut State) {
         self.write(state.take_mutations());
     }
@@ -87,19 +87,19 @@ impl Store {
         }
     }
 
-    /// The state after a restart.
+    /// Loads a state from the rows, as a restart would.
     pub fn load(&self) -> State {
         State::load(self.rows.iter().map(|(k, v)| (k.clone(), v.clone())))
             .expect("what the state wrote is a state")
     }
 
-    /// The same with the dead letters left in the store, as a node has it.
+    /// Loads a state from the rows but leaves the dead letters in the store, as a real node does.
     pub fn load_evicted(&self) -> State {
         State::load_evicted(self.rows.iter().map(|(k, v)| (k.clone(), v.clone())))
             .expect("what the state wrote is a state")
     }
 
-    /// A stored payload, with the merged headers of the given rows.
+    /// Returns a stored payload and its merged headers. `rows` is a bit set of the header rows to merge.
     pub fn body(&self, id: InterfaceId, of: BodyId, rows: u64) -> Option<(Bytes, Vec<Header>)> {
         let Row::Payload(PayloadRow { payload, .. }) = self.rows.get(&Key::Payload(id, of))? else {
             panic!("another row under a payload's key");
@@ -114,7 +114,7 @@ impl Store {
         Some((payload.clone(), merge_headers(of.edits(), headers)))
     }
 
-    /// The kept headers of a message with this body.
+    /// Returns the kept headers (the setting `kept_headers`) of the message with this sequence and body.
     pub fn kept_headers(&self, id: InterfaceId, sequence: Sequence, body: BodyId) -> Vec<Header> {
         let rows_of = |at: Sequence| {
             self.rows
@@ -134,7 +134,7 @@ impl Store {
         )
     }
 
-    /// Writer of the payload stored under a sequence.
+    /// Returns the row number of a stored payload, which identifies the step that wrote it: ingest or a stage.
     pub fn payload_row(&self, id: InterfaceId, of: BodyId) -> Option<u8> {
         match self.rows.get(&Key::Payload(id, of))? {
             Row::Payload(payload) => Some(payload.row),
@@ -142,7 +142,7 @@ impl Store {
         }
     }
 
-    /// The record of a finished message.
+    /// Returns the record of a finished message.
     pub fn record(&self, id: InterfaceId, sequence: Sequence) -> Option<&Record> {
         match self.rows.get(&Key::Record(id, sequence))? {
             Row::Record(record) => Some(record),
@@ -150,7 +150,7 @@ impl Store {
         }
     }
 
-    /// The kinds of the events of a message, in order.
+    /// Returns the kinds of a message's history events, in order.
     pub fn events(&self, id: InterfaceId, sequence: Sequence) -> Vec<EventKind> {
         let from = Key::Event(id, sequence, 0, 0);
         let to = Key::Event(id, sequence.next(), 0, 0);
@@ -162,7 +162,7 @@ impl Store {
         .collect()
     }
 
-    /// Rows with what messages came to, from a log entry on.
+    /// Returns the rows of watch events from log index `from` on, each with its log index.
     fn watch_rows(&self, from: u64) -> impl Iterator<Item = (u64, &WatchRow)> {
         let rows = self.rows.range(Key::Watch(from, 0)..Key::Audit(0));
         rows.map(|(key, row)| match (key, row) {
@@ -171,7 +171,7 @@ impl Store {
         })
     }
 
-    /// Number of events in the rows of a log entry.
+    /// Returns the number of watch events that are stored for one log entry.
     fn watch_event_count(&self, entry: u64) -> u32 {
         let rows = self.watch_rows(entry).filter(|(index, _)| *index == entry);
         let groups = rows.flat_map(|(_, row)| &row.groups);
@@ -179,7 +179,7 @@ impl Store {
         u32::try_from(events).expect("an entry has few")
     }
 
-    /// What became of messages, from a log entry on: each event behind the names of its interface and destination.
+    /// Returns the watch events from log index `from` on, as (interface name, destination name, event).
     pub fn watch_events(&self, from: u64) -> Vec<(String, String, WatchEvent)> {
         let groups = self.watch_rows(from).flat_map(|(_, row)| &row.groups);
         let events = groups.flat_map(|group| {
@@ -193,7 +193,7 @@ impl Store {
         events.collect()
     }
 
-    /// The terms of an interface, with the messages that have them.
+    /// Returns an interface's search index, as pairs of search term and sequence.
     pub fn terms(&self, id: InterfaceId) -> BTreeSet<(IndexKey, Sequence)> {
         let from = Key::Term(id, 0, IndexKey::default(), Sequence::ZERO);
         let to = Key::Term(id, u32::MAX, IndexKey::default(), Sequence::ZERO);
@@ -205,7 +205,7 @@ impl Store {
         .collect()
     }
 
-    /// What operators did, with the numbers of the rows.
+    /// Returns the audit rows, each with its row number.
     pub fn audit(&self) -> Vec<(u64, &AuditRow)> {
         let rows = self.rows.range(Key::Audit(0)..);
         rows.map(|(key, row)| match (key, row) {
@@ -215,21 +215,22 @@ impl Store {
         .collect()
     }
 
-    /// The keys of bodies: payloads, header rows, and numbers of edits.
+    /// Returns the keys of all body rows: payloads, headers and edit counts.
     pub fn body_keys(&self) -> impl Iterator<Item = &Key> {
         let of_body =
             |key: &&Key| matches!(key, Key::Payload(..) | Key::Headers(..) | Key::Edits(..));
         self.rows.keys().filter(of_body)
     }
 
-    /// Every row as text, to compare two stores.
+    /// Renders every row as text, for comparing two stores.
     pub fn canonical(&self) -> Vec<String> {
         let rows = self.rows.iter();
         rows.map(|(key, row)| format!("{key:?} {}", text(row)))
             .collect()
     }
 
-    /// The same, where all changes came through [`Self::take`]: only what changed is formatted again.
+    /// Renders every row as text, reformatting only the rows that changed since the last call. Valid only if all
+    /// changes came through [`Self::take`].
     pub fn texts(&mut self) -> &BTreeMap<Key, String> {
         self.texts.retain(|key, _| self.rows.contains_key(key));
         for key in std::mem::take(&mut self.changed) {
@@ -250,13 +251,13 @@ impl DeadLetterStore for Store {
     }
 }
 
-/// Headers as `name=value`.
+/// Formats each header as `name=value`.
 pub fn pairs(headers: &[Header]) -> Vec<String> {
     let pairs = headers.iter().map(|h| format!("{}={}", h.name, h.value));
     pairs.collect()
 }
 
-/// `Debug` hides the values of headers.
+/// Renders a row as text. Header rows are formatted by hand, because `Debug` hides header values.
 fn text(row: &Row) -> String {
     match row {
         Row::Headers(headers) => format!("{:?}", pairs(headers)),
@@ -265,7 +266,7 @@ fn text(row: &Row) -> String {
     }
 }
 
-/// The whole of each dead letter of an interface, from a state that has never evicted any.
+/// Returns the complete dead letters of an interface. `state` must never have evicted any to the store.
 pub fn dead_letters(state: &State, id: InterfaceId) -> Vec<(DeadLetterKey, DeadLetter)> {
     let summaries = state
         .interface(id)

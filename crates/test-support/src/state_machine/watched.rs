@@ -1,21 +1,21 @@
-//! What the leader's loops must be notified of.
+//! Checks that apply emits an effect for every change that the leader loops must know about.
 
 use ordo_core::{
     ClusterTime, DestinationNumber, Effect, InterfaceId, Sequence, Slot, StageNumber, State, Status,
 };
 use std::collections::BTreeMap;
 
-/// A destination's checkpoint and epoch, whether it has a holder and an operator hold, and the end of its pause.
+/// A destination's (checkpoint, epoch, (has a grant holder, has an operator hold), end of pause).
 type Seen = (u64, u64, (bool, bool), u64);
 
-/// The parts of the state whose changes the leader's loops must be notified of.
+/// A snapshot of the parts of the state whose changes must be announced to the leader loops by effects.
 #[derive(Clone, Default)]
 pub struct Watched {
     work: BTreeMap<(InterfaceId, Sequence), (u32, ClusterTime)>,
     watermarks: BTreeMap<InterfaceId, Sequence>,
     versions: BTreeMap<InterfaceId, u64>,
     destinations: BTreeMap<(InterfaceId, DestinationNumber), Seen>,
-    /// Generation and probe of stages that had an outage.
+    /// The generation and the probing sequence of each stage that has had an outage.
     stages: BTreeMap<(InterfaceId, StageNumber), (u32, Option<Sequence>)>,
 }
 
@@ -50,7 +50,7 @@ impl Watched {
         watched
     }
 
-    /// Checks that each change since `before` has its effect among `effects`.
+    /// Asserts that `effects` contains an effect for each change since `before`.
     pub fn explained_since(&self, before: &Self, effects: &[Effect]) {
         let expect = |changed: bool, effect: Effect| {
             assert!(
@@ -77,7 +77,8 @@ impl Watched {
             expect(was != *now, Effect::Released { interface });
         }
         for (&(interface, stage), now) in &self.stages {
-            // A stage also gets its state when a message is excused there, which suspends nothing.
+            // A stage's state is also created when a failure there is excused. That suspends nothing, so treat a
+            // missing state like the initial one.
             let changed = before.stages.get(&(interface, stage)).unwrap_or(&(0, None)) != now;
             expect(changed, Effect::Stage { interface, stage });
         }
@@ -90,7 +91,7 @@ impl Watched {
             expect(changed, Effect::Interface { interface });
         }
         for (&(interface, destination), now) in &self.destinations {
-            // A new interface's destinations have nothing to report yet.
+            // The destinations of a new interface need no effect yet.
             let was = before.destinations.get(&(interface, destination));
             let changed = was.is_some_and(|was| was != now);
             expect(
@@ -103,7 +104,8 @@ impl Watched {
         }
     }
 
-    /// Checks that a new leader gets an effect for everything there is to do.
+    /// Asserts that the effects with which a new leader resumes cover all pending work, interfaces, destinations and
+    /// stages.
     pub fn resumed_by(&self, effects: &[Effect]) {
         let work = |effect: &Effect| match effect {
             Effect::Work {

@@ -1,4 +1,4 @@
-//! A disaster, and the restore or recovery that creates the first node of the next cluster.
+//! Simulates a disaster, and the restore or recovery that creates the first node of the next cluster.
 
 use super::script::Rescue;
 use super::{Disasters, OLD_NODES_MAX};
@@ -14,20 +14,20 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use uuid::Uuid;
 
-/// Time in which the clients take in what the old nodes have sent, in milliseconds.
+/// The time that clients get to process what the destroyed nodes had already sent, in milliseconds.
 const QUIET_MS: u64 = 500;
 
-/// The first node of a new cluster.
+/// The first node of a new cluster, as produced by a restore or a recovery.
 struct Rescued {
     at: usize,
     report: LossReport,
-    /// It must have the old cluster's committed log through this index.
+    /// The log index through which the node must have the old cluster's committed log.
     kept_index: u64,
 }
 
 impl Disasters<'_> {
-    /// Destroys the cluster, starts the first node of a new one, and begins the release. A restore does not go back
-    /// before `earliest_index`. Returns the old nodes that will come back.
+    /// Destroys the cluster, starts the first node of a new one, and begins to release the restore holds. A restore
+    /// does not go back before `earliest_index`. Returns the host indexes of the old nodes that will come back.
     pub(super) fn replace_cluster(
         &mut self,
         rescue: Rescue,
@@ -46,7 +46,7 @@ impl Disasters<'_> {
         self.world.notes.line(format_args!("DISASTER {rescue:?}"));
         self.destroy(&survivors)?;
         let archive = self.check_archive(directory)?;
-        // A restore reuses one of the other machines.
+        // Choose the old nodes that keep their disks. A restore reuses one of the remaining machines.
         old_nodes.retain(|at| !survivors.contains(at));
         old_nodes.truncate(if self.script.old_nodes_return {
             OLD_NODES_MAX
@@ -66,7 +66,8 @@ impl Disasters<'_> {
         let loss = serde_json::to_value(&report).and_then(serde_json::from_value);
         let loss: Loss = loss.expect("the drill reads the JSON form of a report");
         let index = report.restored_index;
-        // The drill allows repeats beyond the shared sequences.
+        // The drill tolerates repeats beyond the reported shared sequences. So check here that, without an uncommitted
+        // tail, the report counts every restored message as shared.
         let has_tail = report.committed_index.is_some_and(|it| it < index);
         let mut interfaces = loss.interfaces.iter();
         if !has_tail && interfaces.any(|it| it.shared_sequence != it.last_sequence) {
@@ -88,7 +89,8 @@ impl Disasters<'_> {
         Some(old_nodes)
     }
 
-    /// Cuts the power of all members but the `survivors`, which run on for a while. Then nothing runs, and faults end.
+    /// Cuts the power of all members except the `survivors`, which run a little longer and are then killed. Then ends
+    /// all faults.
     fn destroy(&mut self, survivors: &[usize]) -> Option<()> {
         let members = self.world.members().into_iter();
         for at in members.filter(|at| !survivors.contains(at)) {
@@ -103,7 +105,8 @@ impl Disasters<'_> {
         self.wait(QUIET_MS)
     }
 
-    /// Restores to a point of the kind that `rescue` names, or to the latest one if the archive has none of that kind.
+    /// Runs `ordo restore` on the machine `at`, up to a random point of the kind that `rescue` names. Restores to the
+    /// latest point if the archive has none of that kind.
     fn restore(
         &mut self,
         at: usize,
@@ -153,7 +156,7 @@ impl Disasters<'_> {
         })
     }
 
-    /// Recovers the most advanced of the `survivors`.
+    /// Runs `ordo cluster recover` on the survivor with the most advanced log.
     fn recover(&mut self, survivors: &[usize], learner: Option<usize>) -> Option<Rescued> {
         let notes = self.world.notes.clone();
         let failed =

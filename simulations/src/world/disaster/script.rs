@@ -1,4 +1,4 @@
-//! What happens in a run with disasters. The kinds take turns by seed, so that a short sweep has them all.
+//! The plan of a run with disasters. The kinds of disaster rotate by seed, so that a short sweep covers them all.
 
 use crate::{bucket, drill};
 use ordo_backup::Retention;
@@ -12,7 +12,7 @@ pub(super) const SECOND_DISASTERS: &str = "second disasters";
 pub(super) const OLD_NODES: &str = "returns of old nodes";
 pub(super) const GAPS: &str = "gaps in the archive";
 
-/// Events that a sweep must have seen to mean anything.
+/// The counters that must be nonzero after a full sweep of the disaster scenario.
 pub(crate) const COVERAGE: &[&str] = &[
     Rescue::Restore.name(),
     Rescue::RestoreUntilIndex.name(),
@@ -28,18 +28,18 @@ pub(crate) const COVERAGE: &[&str] = &[
     drill::RECEIVERS_AHEAD,
 ];
 
-/// How the operator gets a new cluster.
+/// The kind of disaster, and the way in which the operator creates a new cluster afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rescue {
     /// All nodes are destroyed, and as much as possible is restored.
     Restore,
-    /// The same, through a random log index.
+    /// All nodes are destroyed, and the cluster is restored up to a random log index.
     RestoreUntilIndex,
-    /// The same, through a random time.
+    /// All nodes are destroyed, and the cluster is restored up to a random wall time.
     RestoreUntilTime,
-    /// One voter survives, and perhaps a non-voting member.
+    /// One voter survives, and perhaps a learner. The cluster is recovered from one of them.
     RecoverVoter,
-    /// Only a non-voting member survives.
+    /// Only a learner survives, and the cluster is recovered from it.
     RecoverLearner,
 }
 
@@ -54,7 +54,7 @@ impl Rescue {
         }
     }
 
-    /// Name in counts.
+    /// Returns the name of the counter for this kind of rescue.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Restore => "restores",
@@ -68,13 +68,13 @@ impl Rescue {
 
 #[derive(Clone, Debug)]
 pub(super) struct Script {
-    /// One for each disaster.
+    /// The run's disasters, in order.
     pub(super) rescues: Vec<Rescue>,
-    /// The bucket is down for longer than the first cluster keeps its log.
+    /// Whether the bucket is down for longer than the first cluster keeps its log, which leaves a gap in the archive.
     pub(super) has_gap: bool,
-    /// Nodes of the old cluster come back after each release.
+    /// Whether nodes of the old cluster come back after each release of the restore holds.
     pub(super) old_nodes_return: bool,
-    /// The first cluster is at feature level 2.
+    /// Whether the first cluster begins at feature level 2.
     pub(super) founds_earlier: bool,
     pub(super) backup: BackupConfig,
     pub(super) load: DrillPlan,
@@ -101,7 +101,7 @@ impl Script {
                     keep: rng.random_ratio(1, 3).then_some(2),
                     keep_for_ms: None,
                 },
-                // The bucket replaces it.
+                // The simulated bucket replaces this directory.
                 ..BackupConfig::to_directory("/simulated")
             },
             load: DrillPlan {

@@ -1,4 +1,5 @@
-//! One node is reverted. A second one may lag, and the third, which is the witness, may be away at that moment.
+//! Reverts one node's disk to an older image. A second node may lag behind. The third node, the witness, has the newer
+//! entries but may be unreachable at the time of the revert.
 
 use super::{Members, VOTERS};
 use crate::faults::{Way, Who};
@@ -9,13 +10,13 @@ use rand::RngExt;
 
 pub(super) const REFUSED: &str = "reverted nodes refused";
 pub(super) const TWO_HISTORIES: &str = "reverts that gave two histories";
-/// Time after the end of all faults in which the nodes must have noticed a revert.
+/// The time after the end of all faults within which the nodes must have detected a revert.
 const NOTICED_WITHIN_MS: u64 = 20_000;
 const FOR_EVER_MS: u64 = 3_600_000;
 
 impl Members<'_> {
     pub(super) fn revert(&mut self) -> Option<()> {
-        // A message that has arrived would not be missed.
+        // Stop consuming, because the loss of an already delivered message would go unnoticed.
         self.restart_client(false);
         self.settle()?;
         let reverted = self.world.pick(Who::Any);
@@ -37,7 +38,8 @@ impl Members<'_> {
             0 => {}
             1 | 2 => self.world.cut_off(witness, Way::Both, true, FOR_EVER_MS),
             _ => {
-                // A crash would take the only evidence that the last moment's entries were committed.
+                // Pause the traffic before the witness loses power. Otherwise the crash would destroy the only evidence
+                // that the latest entries were committed.
                 self.world.workload.is_paused.set(true);
                 self.world.pass(5_000)?;
                 self.world.switch_off(witness, Down::PowerLost);
@@ -84,7 +86,8 @@ impl Members<'_> {
         self.deliver_all()
     }
 
-    /// Even after a restart of all nodes, the status is critical, and each message is on some node.
+    /// Checks that, even after a restart of all nodes, the status stays critical and every acknowledged but undelivered
+    /// message is still on some node.
     fn check_two_histories(&mut self) -> Option<()> {
         let world = &mut self.world;
         world.notes.count(TWO_HISTORIES);

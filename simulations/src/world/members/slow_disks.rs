@@ -1,4 +1,4 @@
-//! A follower whose disk is busy must not be mistaken for one with another fault.
+//! Checks that a follower with a busy disk is not mistaken for one with a different fault.
 
 use super::{Members, VOTERS, WITHIN_MS};
 use crate::checker::RaftStatus;
@@ -8,7 +8,7 @@ use crate::points::Down;
 const INSTALL_MS: u64 = 8_000;
 
 impl Members<'_> {
-    /// The leader keeps its quorum while the only other voter that runs installs a snapshot.
+    /// Checks that the leader keeps its quorum while the only other running voter is slowly installing a snapshot.
     pub(super) fn install_slowly(&mut self) -> Option<()> {
         let leader = self.world.pick(Who::Leader);
         let behind = (leader + 1) % VOTERS;
@@ -33,7 +33,7 @@ impl Members<'_> {
         self.settle()
     }
 
-    /// Followers with slow syncs begin an election as soon as any others would.
+    /// Checks that slow syncs do not delay the start of an election after the leader crashes.
     pub(super) fn sync_slowly(&mut self) -> Option<()> {
         for host in &self.world.hosts {
             host.degrade(|faults| faults.write_ms = 450);
@@ -42,7 +42,7 @@ impl Members<'_> {
         let world = &mut self.world;
         let (term, leader) = world.leadership()?;
         world.take_down(&world.hosts[leader].clone(), Down::Killed, WITHIN_MS);
-        // The new term shows once its vote is saved, which takes up to three syncs.
+        // The new term becomes visible once the candidate's vote is saved, which takes up to three syncs.
         world.run_until("slow_syncs_delay_no_candidate", 3_500, |world| {
             let mut running = world.hosts.iter().filter_map(|host| RaftStatus::of(host));
             running.any(|status| status.term > term)
