@@ -1,14 +1,14 @@
-//! Records in the program its commit, whether it is optimized, and the directory of a shared RocksDB library, so that it
-//! runs without `LD_LIBRARY_PATH`.
+//! Embeds three things in the binary: the git commit, whether the build is optimized, and the directory of a shared
+//! RocksDB library (as an rpath, so that the binary runs without `LD_LIBRARY_PATH`).
 //!
-//! The commit is read from git's files. That needs no `git`, which `cargo install --git` does not need either, and it
-//! shows which files cargo has to watch. The index is not among them, so uncommitted changes are not noticed.
+//! The commit is read directly from git's files. This works without a `git` executable, as `cargo install --git` does,
+//! and reveals which files cargo has to watch. The git index is not watched, so uncommitted changes are not detected.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// Hexadecimal digits that are shown of a commit.
+/// Number of hexadecimal digits of the commit hash that `ordo --version` shows.
 const DIGITS: usize = 12;
 
 fn main() {
@@ -20,7 +20,7 @@ fn main() {
         println!("cargo::rustc-link-arg=-Wl,-rpath,{directory}");
     }
 
-    // The profiles `quick` and `dev` optimize some crates, but not this one.
+    // The `quick` and `dev` profiles optimize some crates but not this crate, so its opt-level identifies them.
     let notice = match env::var("OPT_LEVEL").as_deref() {
         Ok("0") => "; not optimized: `cluster/build` makes an optimized program",
         _ => "",
@@ -46,10 +46,11 @@ fn is_commit(text: &str) -> bool {
     (7..=64).contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-/// The commit of the checkout. Directories above the workspace are not searched: a repository there is another project's.
+/// Returns the commit that is checked out in the workspace. Directories above the workspace are not searched, because a
+/// repository there would belong to another project.
 fn checked_out() -> Option<String> {
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR")?).join("../..");
-    // In a linked worktree or a submodule, `.git` is a file that names the directory.
+    // In a linked worktree or a submodule, `.git` is a file that contains the path of the real git directory.
     let own = match read(&root.join(".git")) {
         Some(link) => root.join(link.strip_prefix("gitdir: ")?),
         None => root.join(".git"),
@@ -63,7 +64,8 @@ fn checked_out() -> Option<String> {
         watched(&own.join("reftable"));
         return ask_git(&root);
     }
-    // A packed branch has no file until its next commit, so the nearest directory is watched for that.
+    // A packed branch has no loose ref file until its next commit. Watch the nearest existing ancestor of that path, so
+    // that cargo notices when the file appears.
     let loose = common.join(branch);
     loose.ancestors().find_map(watched);
     read(&loose).or_else(|| {
@@ -73,14 +75,16 @@ fn checked_out() -> Option<String> {
     })
 }
 
-/// For repositories that keep their references in the binary reftable format.
+/// Runs `git rev-parse HEAD`. This is the fallback for repositories that store their references in the binary reftable
+/// format.
 fn ask_git(root: &Path) -> Option<String> {
     let mut git = Command::new("git");
     let output = git.current_dir(root).args(["rev-parse", "HEAD"]).output();
     Some(String::from_utf8(output.ok()?.stdout).ok()?.trim().into())
 }
 
-/// Has cargo watch `path`, and returns it, if it exists. Watching a missing one would rebuild the program every time.
+/// Tells cargo to watch `path` and returns the path, or returns `None` if it does not exist. Watching a missing path
+/// would cause a rebuild every time.
 fn watched(path: &Path) -> Option<&Path> {
     path.exists().then(|| {
         println!("cargo::rerun-if-changed={}", path.display());

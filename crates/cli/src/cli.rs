@@ -1,4 +1,4 @@
-//! The command line as a whole: its commands, and the choice between them.
+//! The top-level command line: the list of commands, argument parsing, and dispatch to each command's module.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -18,7 +18,8 @@ use crate::commands::{
 };
 use crate::commands::{clients, dev, status};
 
-/// What `--version` prints after the name. The number comes last, where scripts look for it; `-V` prints only that.
+/// The text that `--version` prints after the program's name. The version number comes last, where scripts expect it.
+/// `-V` prints only the number.
 const LONG_VERSION: &str = concat!(
     "(commit ",
     env!("ORDO_COMMIT"),
@@ -27,7 +28,7 @@ const LONG_VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION")
 );
 
-/// If this program is not optimized, says so and how to get one that is.
+/// Returns a notice that explains how to get an optimized build, or `None` if this build is optimized.
 pub fn build_notice() -> Option<String> {
     let notice = env!("ORDO_BUILD_NOTICE").strip_prefix("; ")?;
     Some(format!("this program is {notice}"))
@@ -147,11 +148,13 @@ pub enum Command {
     Manpages(manpages::Args),
 }
 
-/// Commands that also run without a subcommand. Their own options would have no effect on one.
+/// Commands that can run with or without a subcommand. Their own options have no effect on a subcommand, so the
+/// combination is refused.
 const SUBCOMMAND_IS_OPTIONAL: [&str; 3] = ["bench", "demo", "gateway"];
 
 impl Cli {
-    /// Parses a command line. clap's `args_conflicts_with_subcommands` is not used, because it refuses global options too.
+    /// Parses a command line, and refuses a parent command's options if they are combined with a subcommand. clap's
+    /// `args_conflicts_with_subcommands` cannot do this, because it refuses global options too.
     pub fn from_words(words: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let mut root = Self::command();
         let mut matches = root.try_get_matches_from_mut(words)?;

@@ -1,8 +1,10 @@
-//! Explains an illegal instruction before it happens.
+//! Warns at startup if the CPU lacks an instruction set extension that this build uses, to explain a later
+//! illegal-instruction crash.
 
 use std::arch::x86_64::__cpuid;
 
-/// Extensions by their bits in ECX of CPUID's leaf 1. `is_x86_feature_detected!` assumes all that the build uses.
+/// The required CPU extensions, each with its bit in ECX of CPUID leaf 1. `is_x86_feature_detected!` cannot be used,
+/// because it returns true for any feature enabled at compile time.
 const EXTENSIONS: [(&str, u32); 5] = [
     ("SSSE3", 9),
     ("SSE4.1", 19),
@@ -11,7 +13,8 @@ const EXTENSIONS: [(&str, u32); 5] = [
     ("PCLMULQDQ", 1),
 ];
 
-/// Names the extensions that this CPU lacks. It only warns, because some commands work without them.
+/// Prints a warning for each required extension that this CPU lacks. This is not an error, because some commands work
+/// without them.
 pub fn check() {
     let present = __cpuid(1).ecx;
     for (name, bit) in EXTENSIONS {

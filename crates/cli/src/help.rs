@@ -1,4 +1,5 @@
-//! The layout of the help pages: commands by task, global options only at the top level, and examples.
+//! Lays out the help pages: groups the commands by task, shows the global options only at the top level, and adds
+//! examples.
 
 use std::fmt::Write;
 
@@ -6,7 +7,7 @@ use clap::{Arg, Command, CommandFactory};
 
 use crate::cli::Cli;
 
-/// The headings of `ordo --help`, with their commands.
+/// The headings of `ordo --help`, each with a space-separated list of its commands.
 const GROUPS: [(&str, &str); 8] = [
     ("Getting started", "demo dev"),
     ("Messaging", "interface apply produce order work consume"),
@@ -18,16 +19,16 @@ const GROUPS: [(&str, &str); 8] = [
     ("Shell", "context completions manpages"),
 ];
 
-/// One command on each line. The test `cli::help` runs them in this order.
+/// The examples for the help pages, one command per line. The test `cli::help` runs them in this order.
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
 const GLOBAL_OPTIONS: &str =
     "`ordo --help` has the global options, such as --cluster, --output and --why.";
 
-/// The examples of a built command and of its subcommands. They must not be wrapped: pasted without its end, a dry run
-/// would be a real one.
+/// Returns the examples for `command` and its subcommands. `command` must already be built, so that it has its full
+/// name. Callers must not wrap the lines: an example pasted without its trailing `--dry-run` would make real changes.
 pub fn examples(command: &Command) -> Vec<&'static str> {
-    // Arguments can stand between a command and its subcommand.
+    // Match the command names as a subsequence, because arguments may appear between a command and its subcommand.
     let is_example = |line: &&str| {
         let mut words = line.split(' ').skip_while(|word| *word != "ordo");
         let mut names = command.get_bin_name().unwrap_or_default().split(' ');
@@ -36,10 +37,11 @@ pub fn examples(command: &Command) -> Vec<&'static str> {
     EXAMPLES.lines().filter(is_example).collect()
 }
 
-/// [`Cli`] with its pages laid out. The top-level one groups the commands, and has the global options with `--help`.
+/// Builds the [`Cli`] command with customized help pages. The top-level page groups the commands by task, and lists the
+/// global options only for `--help`, not `-h`.
 pub fn for_terminal() -> Command {
     let mut ordo = change_globals(Cli::command(), |arg| arg.hide(true));
-    // This copies the global options into the subcommands, where they stay hidden.
+    // Building copies the global options into the subcommands, where they remain hidden.
     ordo.build();
     let header = ordo.get_styles().get_header();
     let literal = ordo.get_styles().get_literal();
@@ -72,9 +74,9 @@ fn change_globals(command: Command, change: fn(Arg) -> Arg) -> Command {
     })
 }
 
-/// Ends the pages of a command and its subcommands with their examples, and with a pointer to the global options.
+/// Appends examples and a pointer to the global options to the help pages of `command` and its subcommands.
 fn with_footer(command: Command) -> Command {
-    // clap does not wrap the text of a template.
+    // Put the examples in the template, because clap does not wrap template text.
     let mut template =
         "{about-with-newline}\n{usage-heading} {usage}\n\n{all-args}{after-help}".to_owned();
     let examples = examples(&command).join("\n  ");

@@ -1,4 +1,4 @@
-//! Reading the files that commands are given, up to a limit.
+//! Reads input files and standard input, with a size limit.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -7,10 +7,10 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 
-/// Largest payload that the client sends in one message, in bytes.
+/// Maximum size in bytes of a payload that the client sends in one message.
 pub const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 
-/// Reads a payload byte for byte; `-` is standard input.
+/// Reads a payload unmodified from the file at `path`, or from standard input if `path` is `-`.
 pub fn payload(path: &Path) -> Result<Bytes> {
     if path == Path::new("-") {
         return bounded(io::stdin(), PAYLOAD_BYTES_MAX).context("standard input");
@@ -18,7 +18,7 @@ pub fn payload(path: &Path) -> Result<Bytes> {
     file(path, PAYLOAD_BYTES_MAX)
 }
 
-/// Reads a file byte for byte.
+/// Reads a whole file unmodified. Fails if it is larger than `bytes_max`.
 pub fn file(path: &Path, bytes_max: usize) -> Result<Bytes> {
     let read = || bounded(File::open(path)?, bytes_max);
     read().with_context(|| path.display().to_string())

@@ -1,4 +1,5 @@
-//! The `ordo` command. It is a library so that the end-to-end tests can link the same code into a program of their own.
+//! The `ordo` command. This crate is a library so that the end-to-end tests can link the same code into their own
+//! binary.
 
 mod cli;
 mod commands;
@@ -29,7 +30,7 @@ use args::OutputFormat;
 use cli::{Cli, Command};
 use exit::Exit;
 
-/// Runs the command line of this process.
+/// Parses this process's arguments, runs the command, prints any error, and returns the exit status.
 #[must_use]
 pub fn main() -> ExitCode {
     #[cfg(all(target_arch = "x86_64", target_feature = "pclmulqdq"))]
@@ -67,16 +68,19 @@ pub fn main() -> ExitCode {
     code
 }
 
-/// Prints the help, or an error in the command line, which may quote an argument.
+/// Prints the help page or the usage error that clap produced. Special characters are escaped, because the error may
+/// quote an argument.
 fn misused(error: &clap::Error) -> ExitCode {
     if matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     ) {
-        // Prints the page, and exits. Other runs of the program do not pay for laying out the pages.
+        // Parse again with the customized help, which prints the page and exits. Building it only here saves all other
+        // runs the cost.
         help::for_terminal().get_matches();
     }
-    // clap shows the page only if no option is set, which a variable such as USER does.
+    // For a missing subcommand, clap shows help only if no option is set, but an environment variable such as `USER`
+    // sets one. So request the page explicitly.
     if error.kind() == ErrorKind::MissingSubcommand
         && let Err(page) =
             help::for_terminal().try_get_matches_from(std::env::args_os().chain(["-h".into()]))
@@ -96,8 +100,8 @@ fn misused(error: &clap::Error) -> ExitCode {
 fn run(cli: Cli) -> Result<ExitCode> {
     let serves = matches!(cli.command, Command::Serve(_) | Command::Dev(_));
     let default = match cli.command {
-        // The details of consensus are for its developers; an unreachable node is logged by Ordo itself, once. h2 warns
-        // of every connection that it closes for a flood of resets.
+        // openraft's logs are useful only to its developers, and Ordo itself logs an unreachable node, once. h2 would
+        // warn about every connection that it closes because of a reset flood.
         Command::Serve(_) | Command::Gateway(_) => "info,openraft=error,h2=error",
         Command::Web(_) => "info,h2=error",
         Command::Dev(_) => "warn,openraft=error,h2=error",
@@ -144,8 +148,9 @@ fn serve(args: commands::serve::Args) -> Result<()> {
     result
 }
 
-/// Creates the runtime. With few cores, a node's sockets and consensus share one thread, and so do the benchmark's clients:
-/// the log writer and the state have threads of their own, and switching between more threads costs more than it gains.
+/// Creates the tokio runtime, which is single-threaded if `few_threads` is set and the machine has at most two cores.
+/// Nodes and the benchmark set that flag: the log writer and the state machine already have their own threads, so more
+/// threads would cost more in context switches than they gain.
 fn runtime(few_threads: bool) -> io::Result<Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     if few_threads && cores <= 2 {
@@ -155,8 +160,8 @@ fn runtime(few_threads: bool) -> io::Result<Runtime> {
     }
 }
 
-/// Chooses the exit status for an error. A stopped node has statuses of its own, which tell a supervisor whether
-/// starting it again makes sense.
+/// Chooses the exit status for an error. A node's failures have dedicated statuses, which tell a supervisor whether a
+/// restart can help.
 fn exit_status(error: &anyhow::Error) -> u8 {
     let node = error
         .chain()
@@ -165,8 +170,9 @@ fn exit_status(error: &anyhow::Error) -> u8 {
     node.map_or_else(|| other() as u8, ServeError::exit_status)
 }
 
-/// If no node was reached, names the addresses that were tried; for a feature that is not enabled, the command; for
-/// refused credentials, the options that may be missing.
+/// Returns a hint to append to an error message, or an empty string. The hint names the addresses tried if no node was
+/// reached, the command to run if the feature level is too low, or the options that may be missing if credentials were
+/// refused.
 fn hint(error: &anyhow::Error, connection: Option<&Connection>) -> String {
     const RAISE: &str = "ordo cluster level raise";
     let Some(refusal) = error.chain().find_map(views::refusal_of) else {
@@ -203,7 +209,8 @@ fn hint(error: &anyhow::Error, connection: Option<&Connection>) -> String {
     }
 }
 
-/// Returns true if the reader of our output has closed it.
+/// Returns true if the error was caused by a broken pipe, which means that the reader of standard output has gone, as
+/// with `| head`.
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
     let pipe = |cause: &(dyn std::error::Error + 'static)| {
         cause

@@ -1,4 +1,4 @@
-//! Log lines, to standard error.
+//! Sets up logging to standard error, as text or JSON.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -13,7 +13,7 @@ use crate::args::{Global, LogFormat};
 use crate::exit::UsageError;
 use crate::{escape, stderr, supervisor};
 
-/// Starts logging. `default` is the filter if the caller named none.
+/// Initializes logging. `default` is the filter to use if the user gave none with `--log`.
 pub fn init(global: &Global, default: &str) -> Result<()> {
     let filter = global
         .log
@@ -35,7 +35,8 @@ pub fn init(global: &Global, default: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes the message and the fields of a line with special characters escaped: they may have text from clients.
+/// Formats a log event's message and fields with special characters escaped, because they may contain text from
+/// clients.
 struct EscapedFields;
 
 impl<'a> FormatFields<'a> for EscapedFields {
@@ -50,7 +51,7 @@ impl<'a> FormatFields<'a> for EscapedFields {
     }
 }
 
-/// Standard error, for whole lines.
+/// Writes complete log lines to standard error, in the given format. The level selects the journal priority.
 struct Lines(LogFormat, Level);
 
 impl MakeWriter<'_> for Lines {

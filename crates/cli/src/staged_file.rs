@@ -1,4 +1,4 @@
-//! Files that appear completely or not at all.
+//! Atomic file creation: a file appears with its complete contents or not at all.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -10,10 +10,12 @@ use tempfile::NamedTempFile;
 
 use crate::exit::{Conflict, UsageError};
 
-/// Disk space that is taken in advance; more than a token or a cursor needs.
+/// Bytes written up front to reserve disk space, so that a full disk is detected early. This is more than a token or
+/// cursor needs.
 const RESERVED_BYTES: usize = 512;
 
-/// A small file with mode 0600, under a temporary name until its contents are known. Dropping it removes it.
+/// A small file with mode 0600 that has a temporary name until committed. Dropping this value without a commit deletes
+/// the file.
 #[derive(Debug)]
 pub struct StagedFile {
     temporary: NamedTempFile,
@@ -23,7 +25,7 @@ pub struct StagedFile {
 }
 
 impl StagedFile {
-    /// Creates the file next to `path`. An existing file is an error unless `replace` is set.
+    /// Creates the temporary file in the directory of `path`. Fails if `path` already exists, unless `replace` is set.
     pub fn create(path: &Path, replace: bool) -> Result<Self> {
         let is_other = path.exists() && !path.is_file();
         if is_other || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
@@ -33,7 +35,7 @@ impl StagedFile {
             ensure_absent(path)?;
         }
         let create = || -> io::Result<Self> {
-            // If it is a link, its target is replaced.
+            // Resolve symlinks, so that a link's target is replaced and not the link.
             let path = std::fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
             let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
             let mut temporary = NamedTempFile::new_in(directory)?;
@@ -54,7 +56,7 @@ impl StagedFile {
         })?)
     }
 
-    /// Writes one line, and gives the file its name in one step.
+    /// Writes `line` as the file's contents, syncs the file, and atomically renames it to its final path.
     pub fn commit(self, line: &str) -> Result<()> {
         let file = self.temporary.as_file();
         let text = format!("{line}\n");
@@ -78,7 +80,7 @@ impl StagedFile {
     }
 }
 
-/// Fails if anything has this name, even a broken link.
+/// Fails if anything exists at `path`, even a dangling symlink.
 pub fn ensure_absent(path: &Path) -> Result<(), Conflict> {
     match path.symlink_metadata() {
         Ok(_) => Err(Conflict(format!(

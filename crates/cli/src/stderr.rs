@@ -1,8 +1,8 @@
-//! Standard error for servers, which must go on when nobody reads it.
+//! Non-blocking standard error for servers, which must keep running even if nobody reads their logs.
 //!
-//! A thread does the writing. A caller waits a moment for its line, which a plain non-blocking writer would not: the
-//! last lines before a crash matter most. Once that wait has timed out, lines are queued without waiting until the
-//! thread has caught up, and those that do not fit are counted and dropped.
+//! A background thread does the writing. Unlike with a plain non-blocking writer, a caller waits briefly until its line
+//! is written, because the last lines before a crash matter most. Once such a wait has timed out, lines are queued
+//! without waiting until the thread has caught up. Lines that do not fit in the queue are counted and dropped.
 
 use std::io::{self, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -12,27 +12,28 @@ const LINE_WITHIN: Duration = Duration::from_millis(50);
 const DRAINED_WITHIN: Duration = Duration::from_secs(2);
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 
-/// `None` while there is no thread.
+/// The output that awaits the writer thread, or `None` if that thread has not been started.
 static QUEUE: Mutex<Option<Queue>> = Mutex::new(None);
 static CHANGED: Condvar = Condvar::new();
 
 #[derive(Default)]
 struct Queue {
     bytes: Vec<u8>,
-    /// Bytes are queued, or being written.
+    /// True while bytes are queued or being written.
     is_busy: bool,
+    /// True if a wait for the writer thread has timed out. Callers then stop waiting until the queue has drained.
     is_blocked: bool,
     dropped_lines: u64,
 }
 
-/// Starts the thread. Until then, [`write()`] writes directly.
+/// Starts the writer thread. Until then, [`write()`] writes to standard error directly and may block.
 pub fn unblock() -> io::Result<()> {
     *lock() = Some(Queue::default());
     let thread = std::thread::Builder::new().name("ordo-stderr".to_owned());
     thread.spawn(run).map(drop).inspect_err(|_| *lock() = None)
 }
 
-/// Writes whole lines. There is nowhere to report a failure.
+/// Writes complete lines to standard error. Errors are ignored, because there is nowhere to report them.
 pub fn write(lines: &[u8]) {
     let mut guard = lock();
     let Some(queue) = guard.as_mut() else {
@@ -51,7 +52,7 @@ pub fn write(lines: &[u8]) {
     }
 }
 
-/// Gives the queued lines some time, before the process ends.
+/// Waits up to `DRAINED_WITHIN` for the queued lines to be written. Call this before the process exits.
 pub fn drain() {
     await_written(lock(), DRAINED_WITHIN);
 }

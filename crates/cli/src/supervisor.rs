@@ -1,4 +1,5 @@
-//! What systemd expects of a service: notifications if `NOTIFY_SOCKET` is set, priorities for the journal, and SIGHUP.
+//! systemd integration: readiness notifications if `NOTIFY_SOCKET` is set, log priorities for the journal, and SIGHUP
+//! handling.
 
 use std::sync::LazyLock;
 use std::{env, io};
@@ -8,14 +9,16 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::Level;
 
-/// The variable names the journal's device and inode. It is also inherited by processes whose output goes elsewhere.
+/// Whether standard error is connected to the systemd journal. `JOURNAL_STREAM` holds the journal's device and inode,
+/// which must be compared with standard error's, because processes whose output is redirected also inherit the
+/// variable.
 static LOGS_TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     rustix::fs::fstat(io::stderr()).is_ok_and(|file| {
         env::var("JOURNAL_STREAM") == Ok(format!("{}:{}", file.st_dev, file.st_ino))
     })
 });
 
-/// Puts the syslog priority before each line, if standard error is the journal.
+/// Prefixes each line with its syslog priority if standard error is the journal. Otherwise returns `text` unchanged.
 pub fn with_priority(level: Level, text: &str) -> String {
     if !*LOGS_TO_JOURNAL {
         return text.to_owned();
@@ -31,7 +34,8 @@ pub fn with_priority(level: Level, text: &str) -> String {
         .collect()
 }
 
-/// Keeps SIGHUP from ending the process. Only the identity provider's keys need it: files are followed all the time.
+/// Handles SIGHUP, which would otherwise terminate the process, by reloading the identity provider's keys. Certificate
+/// and key files need no signal, because they are watched for changes continuously.
 pub fn reload_on_hangup(runtime: &Runtime) -> io::Result<()> {
     let _entered = runtime.enter();
     let mut hangups = signal(SignalKind::hangup())?;
@@ -44,13 +48,13 @@ pub fn reload_on_hangup(runtime: &Runtime) -> io::Result<()> {
     Ok(())
 }
 
-/// Reports that the process accepts connections. That does not mean that the cluster has a leader: a new node has to
-/// start before `ordo cluster init`, and the first node after a power failure before the others.
+/// Notifies systemd that the process accepts connections. This does not imply that the cluster has a leader: a new node
+/// must be up before `ordo cluster init` can run, and after a power failure one node has to start before the others.
 pub fn ready() {
     notify(NotifyState::Ready);
 }
 
-/// Reports that the process has begun to shut down.
+/// Notifies systemd that the process has begun to shut down.
 pub fn stopping() {
     notify(NotifyState::Stopping);
 }

@@ -1,4 +1,5 @@
-//! Views of local files and of errors. Those of the cluster's answers are in `ordo-model`, and are exported here too.
+//! Output formats for local files and for errors. The formats for the cluster's responses are in `ordo-model`, and are
+//! re-exported here.
 
 mod backup;
 mod certificate;
@@ -18,7 +19,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Formats a path; empty if there is none.
+/// Formats an optional path. `None` gives an empty string.
 pub fn path(path: &Option<PathBuf>) -> String {
     path.as_ref()
         .map(|path| path.display().to_string())
@@ -39,7 +40,7 @@ struct ErrorView {
     fields: BTreeMap<String, String>,
 }
 
-/// Formats an error for programs, on one line.
+/// Formats an error and its exit status as a single line of JSON.
 pub fn error(error: &anyhow::Error, exit: u8) -> String {
     let refusal = error.chain().find_map(refusal_of);
     let view = ErrorView {
@@ -63,7 +64,7 @@ pub fn error(error: &anyhow::Error, exit: u8) -> String {
     serde_json::to_string(&view).expect("texts and numbers serialize")
 }
 
-/// The node's refusal, if that is the cause of an error.
+/// Extracts the node's refusal from one link of an error chain, if that link is a client error that carries a refusal.
 pub fn refusal_of<'a>(cause: &'a (dyn std::error::Error + 'static)) -> Option<&'a Refusal> {
     if let Some(error) = cause.downcast_ref::<CallError>() {
         return Some(error.refusal());

@@ -1,4 +1,4 @@
-//! `ordo access`.
+//! `ordo access`: manages and checks role grants and denied certificates.
 
 mod recover;
 
@@ -187,7 +187,7 @@ async fn check(admin: &Admin, output: Output, args: Check) -> Result<ExitCode> {
         &answer.text,
         &json!({ "allowed": answer.allowed, "text": answer.text, "grant": grant }),
     );
-    // A closed pipe must not hide a denial.
+    // On a denial, ignore any print error: a closed pipe counts as success and would hide the denial.
     if answer.allowed {
         printed.map(|()| ExitCode::SUCCESS)
     } else {
@@ -216,7 +216,7 @@ fn serial(text: &str) -> Result<Serial, String> {
 }
 
 impl InRole {
-    /// The role on these interfaces; `None` stands for all of them.
+    /// Builds the grant of this role for an interface name or prefix. `None` means all interfaces.
     fn on(self, interfaces: Option<String>) -> RoleGrant {
         let role = match self.role {
             Role::Producer => proto::Role::Producer,

@@ -1,4 +1,4 @@
-//! `ordo apply`.
+//! `ordo apply`: makes the cluster's interfaces match a declaration file.
 
 use std::path::{Path, PathBuf};
 

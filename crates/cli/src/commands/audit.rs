@@ -1,4 +1,4 @@
-//! `ordo audit`: what operators did, and whether every message is accounted for.
+//! `ordo audit`: shows what operators did, and verifies that every message is accounted for.
 
 mod export;
 mod verify;
@@ -13,7 +13,7 @@ use crate::args::{self, Global};
 use crate::output::{self, Output};
 use crate::views::{Account, AuditRow};
 
-/// Nodes of version 0.1 do not report their retention.
+/// The fixed audit retention of version 0.1 nodes, which do not report a retention.
 const RETENTION_DAYS_OF_0_1: u32 = 90;
 
 #[derive(Debug, clap::Subcommand)]
@@ -91,11 +91,11 @@ async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
     }
 }
 
-/// A position in the audit trail.
+/// A cursor for paging through the audit trail.
 struct Pages {
-    /// The last row that was examined, whether or not the caller may see it.
+    /// Number of the last row that the node examined, whether or not the caller may see that row.
     after_number: u64,
-    /// The incarnation in which it was read; 0 for the current one.
+    /// The incarnation in which row `after_number` was read. 0 means the current incarnation.
     incarnation: u32,
     is_filtered: bool,
 }
@@ -109,7 +109,8 @@ impl Pages {
         }
     }
 
-    /// Fetches the next page, and says on standard error when the pages begin to be filtered.
+    /// Fetches the next page. Prints a note to standard error when the node starts to omit rows that the caller may not
+    /// see.
     async fn next(&mut self, admin: &Admin) -> Result<ListAuditRowsResponse> {
         let request = ListAuditRowsRequest {
             after_number: self.after_number,
@@ -158,7 +159,7 @@ async fn retention(admin: &Admin, output: Output, days: Option<u32>) -> Result<(
     )
 }
 
-/// Parses whole days; the cluster checks their range.
+/// Parses a duration that is a whole number of days. The cluster validates the range.
 fn days(text: &str) -> Result<u32, String> {
     let hours = args::hours(text)
         .ok()
@@ -168,10 +169,10 @@ fn days(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "allowed: whole days from 1d to 3660d".to_owned())
 }
 
-/// Prints accounts, and fails where one is wrong.
+/// Prints each interface's counts of sequences by outcome, and fails if any account has a discrepancy.
 pub fn tell(output: Output, accounts: &[Account]) -> Result<()> {
     let rows: Vec<_> = accounts.iter().flat_map(Account::rows).collect();
-    // A closed pipe must not hide a problem.
+    // A discrepancy takes precedence over a print error, because a closed pipe counts as success.
     let printed = output.rows(&rows, "no interfaces");
     match accounts.iter().find_map(Account::problem) {
         Some(problem) => bail!(problem),

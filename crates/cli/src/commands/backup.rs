@@ -1,4 +1,4 @@
-//! `ordo backup`.
+//! `ordo backup`: creates, lists, verifies and prunes backups, and generates their encryption keys.
 
 mod create;
 mod progress;

@@ -1,4 +1,4 @@
-//! `ordo cancel`.
+//! `ordo cancel`: cancels a message for all destinations or for one.
 
 use anyhow::Result;
 use ordo_client::MessageSelector;

@@ -1,4 +1,4 @@
-//! `ordo cert`.
+//! `ordo cert`: creates a CA, and issues and shows certificates.
 
 mod names;
 
@@ -134,7 +134,7 @@ struct Options {
     force: bool,
 }
 
-/// New certificates, each with the name of its files.
+/// Newly issued certificates, each paired with the stem of its `.crt` and `.key` file names.
 type Files = Vec<(String, Issued)>;
 
 pub fn run(global: &Global, command: Command) -> Result<()> {
@@ -192,7 +192,7 @@ fn sign(
     let ca_end_ms = authority.certificate.not_after_ms;
     let ca_end = UNIX_EPOCH + Duration::from_millis(ca_end_ms);
     let end = now + valid_for.unwrap_or(VALID_FOR_DEFAULT);
-    // Certificates have whole seconds.
+    // Certificate validity has a resolution of one second, so ignore a smaller excess.
     if end >= ca_end + Duration::from_secs(1) {
         let until = time(ca_end_ms);
         if let Some(given) = valid_for {
@@ -213,7 +213,8 @@ fn sign(
     signed.collect()
 }
 
-/// Writes nothing unless all names are distinct and free.
+/// Writes each certificate and key into `directory`. Writes nothing if two share a name, or if a file already exists
+/// and `force` is not set.
 fn write(directory: &Path, files: Files, force: bool) -> Result<Vec<CertificateCard>> {
     let mut stems = BTreeSet::new();
     for (stem, _) in &files {

@@ -1,4 +1,4 @@
-//! `ordo clients`.
+//! `ordo clients`: lists the connected workers and consumers.
 
 use anyhow::Result;
 use ordo_client::proto::{ClientKind, ListClientsRequest};
@@ -7,7 +7,7 @@ use ordo_model::clients::Client;
 use crate::args::Global;
 use crate::output::Output;
 
-/// Most clients that a node returns at once.
+/// Maximum number of clients that a node returns in one page.
 const PAGE_MAX: u32 = 1_000;
 
 #[derive(Debug, clap::Args)]

@@ -1,4 +1,4 @@
-//! `ordo cluster`.
+//! `ordo cluster`: initializes and inspects a cluster, and changes its membership, leader and feature level.
 
 mod can_stop;
 mod rebuild;
@@ -21,11 +21,13 @@ use crate::exit::{Conflict, Exit, NotFound};
 use crate::output::{Output, note};
 use crate::views::{Reclaimed, Status};
 
-/// Pause before nodes that are not there yet are asked again.
+/// Delay between retries while a command waits for a node or the cluster to become ready.
 const AGAIN: Duration = Duration::from_millis(200);
-/// Time that a node has to reclaim its disk space, unless --timeout is longer: it may rewrite its whole state.
+/// Timeout for one node to reclaim its disk space, unless `--timeout` is longer. The node may have to rewrite its whole
+/// state.
 const RECLAIM_WITHIN: Duration = Duration::from_secs(3_600);
-/// Time that a promotion waits for the state hashes, unless --timeout is longer.
+/// How long `ordo cluster promote` waits for the learner's state hash to be compared with a voter's, unless `--timeout`
+/// is longer.
 const COMPARED_WITHIN: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, clap::Subcommand)]
@@ -308,7 +310,8 @@ async fn raise(admin: &Admin, named: &[String], output: Output) -> Result<()> {
     })?;
     let previous = raised.previous_level;
     let level = raised.level;
-    // A leader that is not upgraded yet has nothing to raise, although other nodes support more.
+    // An unchanged level may mean that the leader is not upgraded yet, although other nodes support a higher level.
+    // Report that as an error.
     if previous == level {
         let advice = initialized(admin, named).await?.levels().level.advice;
         if !advice.is_empty() {
@@ -327,7 +330,8 @@ async fn raise(admin: &Admin, named: &[String], output: Output) -> Result<()> {
     output.done(&sentence, &object)
 }
 
-/// Has one member or all of them reclaim disk space; in turn, so that a quorum is never slow at once.
+/// Asks the member `only`, or every member, to reclaim disk space. Members are asked one at a time, so that a quorum is
+/// never slowed down at once.
 async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Output) -> Result<()> {
     let mut done = Vec::new();
     let mut failed = Vec::new();
@@ -364,14 +368,14 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
     }
 }
 
-/// A wait between repeated calls, with its latest reason.
+/// Paces a retry loop, and remembers the last reason for waiting so that it is not printed repeatedly.
 #[derive(Default)]
 struct Waiting {
     reason: String,
 }
 
 impl Waiting {
-    /// Prints the reason if it has changed, and sleeps until the next call is due.
+    /// Prints `reason` if it differs from the previous reason, and sleeps until the next retry is due.
     async fn pause(&mut self, reason: String) {
         if reason != self.reason {
             note(&format!("waiting: {reason}"));
@@ -381,7 +385,8 @@ impl Waiting {
     }
 }
 
-/// Replaces the error of a node that does not know the call with `text`.
+/// Converts an `Unimplemented` error, which a version 0.1 node returns for a newer RPC, into a conflict with the
+/// message `text`. Other errors pass through.
 fn of_version_0_1(error: CallError, text: &str) -> Error {
     match error.refusal().code {
         Code::Unimplemented => Conflict(text.to_owned()).into(),
@@ -389,7 +394,7 @@ fn of_version_0_1(error: CallError, text: &str) -> Error {
     }
 }
 
-/// The status of a cluster that has members.
+/// Fetches the cluster's status. Fails if no reachable node is a member of an initialized cluster.
 async fn initialized(admin: &Admin, named: &[String]) -> Result<Status> {
     let status = status(admin, named, false).await?;
     if status.members().next().is_none() {
@@ -399,7 +404,8 @@ async fn initialized(admin: &Admin, named: &[String]) -> Result<Status> {
     Ok(status)
 }
 
-/// Has the node at `address` form a cluster, and says which node it waits for meanwhile.
+/// Asks the node at `address` to initialize the cluster. Retries for up to `time_max` while any node is unreachable,
+/// and prints the reason for waiting.
 async fn init(admin: &Admin, address: &str, time_max: Duration) -> Result<Uuid> {
     let until = Instant::now() + time_max;
     let mut waiting = Waiting::default();

@@ -1,4 +1,4 @@
-//! `ordo completions`.
+//! `ordo completions`: prints a shell completion script.
 
 use std::io::{self, Write};
 
@@ -12,9 +12,9 @@ pub struct Args {
     shell: Shell,
 }
 
-/// Prints the completions of `command`.
+/// Prints the completion script for `command`.
 pub fn run(args: &Args, mut command: clap::Command) -> Result<()> {
-    // Written to memory first: the generator panics if the output is closed.
+    // Generate into a buffer, because the generator panics if standard output is closed.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "ordo", &mut script);
     io::stdout().lock().write_all(&script)?;

@@ -1,4 +1,4 @@
-//! `ordo config`.
+//! `ordo config`: validates a node's configuration and prints the effective settings.
 
 mod backup;
 mod security;
@@ -42,7 +42,7 @@ pub fn run(global: &Global, command: Command) -> Result<()> {
     Output::new(global.output).card(&Checked::from(config))
 }
 
-/// A complete configuration, with defaults.
+/// The output of `ordo config check`: a node's effective configuration, with defaults filled in.
 #[derive(Serialize)]
 struct Checked {
     node_id: u64,
@@ -78,7 +78,7 @@ struct Limits {
     proposal_bytes: u64,
     cache_bytes: u64,
     dead_letters: u64,
-    /// Null if the number follows from that of the cores.
+    /// The configured number of threads. `None` (JSON null) if it is derived from the number of CPU cores.
     threads: Option<u32>,
 }
 

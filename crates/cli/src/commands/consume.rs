@@ -1,4 +1,5 @@
-//! `ordo consume`.
+//! `ordo consume`: receives a destination's messages in order, and prints them, writes them to files or passes them to
+//! a program.
 
 mod tally;
 mod wait;
@@ -25,7 +26,7 @@ use crate::output::{self, Output};
 use crate::values;
 use crate::views::{self, Payload};
 
-/// Pause before a delivery is tried again at a program's request.
+/// Delay before a message is redelivered after the `--exec` program has failed, was killed or reported an outage.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
@@ -82,7 +83,7 @@ pub struct Args {
     receiver: Option<String>,
 }
 
-/// Handling of messages.
+/// Where `ordo consume` sends each message: to standard output, to a file in a directory, or to an `--exec` program.
 enum Receiver {
     Print(Output),
     Directory(PathBuf, Output),
@@ -132,7 +133,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         count,
     )
     .await;
-    // Also after an error: otherwise the last acknowledgements are lost, and the grant's end counts as a repeat.
+    // Close the consumer even after an error. Otherwise the last acknowledgments are lost, and the cluster counts the
+    // next delivery of those messages as a repeat.
     consumer.close().await;
     if let Receiver::Program(exec, _) = &receiver {
         exec.note_background();
@@ -174,7 +176,7 @@ async fn consume(
         let answer = tokio::select! {
             biased;
             answer = receiver.receive(&delivery) => answer?,
-            // The handling is cut off here, before another consumer can begin.
+            // The grant is revoked: abort the handler now, before another consumer can start on the same message.
             () = delivery.revoked() => Answer::unavailable_sent(PAUSE, "the grant may have passed to another consumer"),
             () = second_signal => Answer::unavailable_sent(PAUSE, "the program was killed: its consumer was interrupted"),
         };
@@ -185,7 +187,7 @@ async fn consume(
             done += 1;
         }
         if let Err(error) = delivery.answer(answer.clone()) {
-            // It comes again under the next grant.
+            // The message will be redelivered under the next grant.
             tracing::debug!(%error, "answer not given");
         } else {
             tally.add(waiter, &delivery, &answer).await;
@@ -220,7 +222,7 @@ struct Received<'a> {
     payload: Option<Payload>,
 }
 
-/// What a message was made from, and what it shares with others.
+/// The lineage of a message (origin, edits, redrive, correction and resend) and its key, for JSON output.
 #[derive(Serialize)]
 struct Descent {
     origin: u64,
@@ -281,12 +283,13 @@ impl Receiver {
         Ok(Answer::Ack)
     }
 
-    /// Says what became of a delivery. The answer stands even if this fails.
+    /// Prints the outcome of a delivery. The caller sends the answer even if printing fails.
     fn report(&self, delivery: &Delivery, answer: &Answer) -> Result<()> {
         let (what, reason) = match (answer, self) {
             (Answer::Ack, Self::Print(_)) => return Ok(()),
             (Answer::Ack, Self::Directory(_, output) | Self::Program(_, output)) => {
-                // Unlike a reader of printed payloads, this one has not asked for the consumer to stop.
+                // Flatten the I/O error to text, so that a closed pipe counts as a failure. Only a reader of printed
+                // payloads closes the pipe to ask the consumer to stop.
                 return note(*output, delivery)
                     .map_err(|error| anyhow!("standard output: {error}"));
             }
@@ -299,7 +302,7 @@ impl Receiver {
     }
 }
 
-/// Prints the payload as it is, with a line end if it has none; skip markers go to standard error.
+/// Prints the payload, and appends a newline if it lacks one. Skip markers are reported on standard error.
 fn print(delivery: &Delivery) -> Result<()> {
     if let Some(reason) = delivery.skip_reason() {
         let reason = views::word(reason.as_str_name(), "SKIP_REASON_");
@@ -313,7 +316,8 @@ fn print(delivery: &Delivery) -> Result<()> {
     Ok(())
 }
 
-/// Writes a file that appears completely or not at all, and is on disk before the message is acknowledged.
+/// Writes the payload atomically to a file named after the sequence, and syncs the file and the directory so that the
+/// message is durable before the acknowledgment.
 fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
     if delivery.skip_reason().is_some() {
         return Ok(());
@@ -321,7 +325,7 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
     let name = format!("{:012}", delivery.sequence());
     let path = directory.join(&name);
     let unfinished = directory.join(format!(".{name}.part"));
-    // The same contents are a repeated delivery.
+    // An existing file with identical contents is just a repeated delivery, and may be overwritten.
     if std::fs::read(&path).is_ok_and(|existing| existing != *delivery.payload()) {
         bail!(Conflict(format!(
             "{} already exists with different contents; move it or use another directory",
@@ -338,7 +342,7 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
     store().with_context(|| format!("writing {}", path.display()))
 }
 
-/// Reports a handled delivery, without its payload.
+/// Prints one line about a handled delivery, without the payload.
 fn note(output: Output, delivery: &Delivery) -> Result<()> {
     if output.is_json() {
         return output.json_line(&Received::new(delivery, false));
@@ -390,7 +394,7 @@ fn answer_of(verdict: Verdict) -> Answer {
             ),
         ),
         Verdict::Unavailable(reason) => Answer::unavailable(PAUSE, reason),
-        // Only an answer of the receiver counts as an attempt, and this was none.
+        // The program was killed before it gave a result. Only a result from the receiver counts as an attempt.
         Verdict::Killed(reason) => Answer::unavailable_sent(PAUSE, reason),
         Verdict::Reject(reason) | Verdict::Filter(reason) => Answer::reject(reason),
     }

@@ -1,4 +1,4 @@
-//! `ordo context`.
+//! `ordo context`: manages named sets of cluster addresses and credentials.
 
 use anyhow::Result;
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! Operator holds and switches of many interfaces: the preview, and how the outcome is shown.
+//! Previews, executes and reports controls on many interfaces. A control places or ends an operator hold, switches an
+//! interface back or over, or sets its first sequence.
 
 use anyhow::{Error, Result, bail};
 use ordo_client::{Admin, CallError};
@@ -13,10 +14,11 @@ use super::held::plan_error;
 use crate::exit::{Conflict, NotFound};
 use crate::output::{self, Output};
 
-/// Most rows in the table of a dry run.
+/// Maximum number of rows in a dry run's table, and of unconfirmed destinations that are listed after a hold.
 const SHOWN_MAX: usize = 20;
 
-/// A control, with the options of the command that asks for it.
+/// A control (such as an operator hold or a switch-back), with the interface selection and the command-line options
+/// that govern it.
 pub struct Request<'a> {
     pub control: Control,
     pub selection: ControlSelection,
@@ -26,7 +28,7 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// Makes or previews the change, and fails if it does for one of the interfaces.
+    /// Executes the control, or previews it in a dry run. Fails if the control fails for any selected interface.
     pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
         let reader = match &self.selection.interface {
             Some(name) => self.expected.on(admin, name),
@@ -60,7 +62,8 @@ impl Request<'_> {
     }
 }
 
-/// The error for a reason that ends no hold while others stay. Without any hold, the command has been repeated.
+/// Builds the error for a `--reason` that matches no operator hold while holds with other reasons remain. If no hold
+/// remains at all, callers succeed instead, so that the command is idempotent.
 pub fn no_such_hold(reason: &str, others: &str) -> NotFound {
     NotFound(format!(
         "nothing was changed: there is no operator hold {}; {others}",
@@ -68,7 +71,8 @@ pub fn no_such_hold(reason: &str, others: &str) -> NotFound {
     ))
 }
 
-/// Carries out a plan, or previews it as a table of what `row` returns. Fails if it does for one of the interfaces.
+/// Executes a plan, or in a dry run prints it as a table of the rows that `row` builds. Fails if the plan fails, or
+/// would be refused, for any interface.
 pub async fn carry_out<T: Row>(
     admin: &Admin,
     output: Output,
@@ -81,7 +85,7 @@ pub async fn carry_out<T: Row>(
     let [verb, _] = plan.control.verbs();
     expected.check(&plan.plan_id)?;
     if dry_run {
-        // Those that would be refused come first, so that the table has them.
+        // Sort refused interfaces first, so that they appear even in a truncated table.
         let mut rows = plan.interfaces.clone();
         rows.sort_by_key(|row| row.refusal.is_empty());
         let rows: Vec<_> = rows.into_iter().map(row).collect();
@@ -121,7 +125,8 @@ pub async fn carry_out<T: Row>(
     report_failures(output, outcome.error, failures, &format!("{verb} {left}")).and(printed)
 }
 
-/// The JSON form of a result, which after a hold also says where a gateway may still send.
+/// JSON output that wraps a command's result. After a hold, `not_stopped` lists the destinations to which a gateway may
+/// still send.
 #[derive(serde::Serialize)]
 pub struct WithGateways<T> {
     #[serde(flatten)]
@@ -130,7 +135,8 @@ pub struct WithGateways<T> {
     pub not_stopped: Option<Vec<NotStopped>>,
 }
 
-/// Waits for gateways to confirm the holds of these interfaces, and names the destinations that may still get a message.
+/// Waits for gateways to confirm the holds on the interfaces in `names`. Prints and returns the destinations that may
+/// still receive a message.
 pub async fn await_gateways(admin: &Admin, names: Names) -> Result<Vec<NotStopped>> {
     let open = hold_confirmation::wait(admin, names)
         .await
@@ -150,8 +156,8 @@ pub async fn await_gateways(admin: &Admin, names: Names) -> Result<Vec<NotStoppe
     Ok(open)
 }
 
-/// Lists the failures of a bulk command, and fails with its error, if it has one. That takes precedence over an error in
-/// printing the outcome: a closed pipe must not hide a failure.
+/// Prints the per-interface failures of a bulk command and returns `error`, if there is one. Callers give this error
+/// precedence over a print error, because a closed pipe counts as success and would hide the failure.
 pub fn report_failures(
     output: Output,
     error: Option<CallError>,
@@ -167,7 +173,7 @@ pub fn report_failures(
     Err(Error::from(error).context(format!("failed to {undone}")))
 }
 
-/// The first rows of a dry run, and the sentence about all of them.
+/// Formats a dry run: a table of at most `SHOWN_MAX` rows, followed by the summary `sentence`.
 pub fn preview<T: Row>(rows: &[T], sentence: &str) -> String {
     match rows.len() {
         0 => sentence.to_owned(),

@@ -1,4 +1,4 @@
-//! `ordo delivery`.
+//! `ordo delivery`: operator actions on a destination, such as holding, resuming and skipping.
 
 mod ahead;
 mod dismiss;

@@ -1,4 +1,4 @@
-//! `ordo dev`.
+//! `ordo dev`: runs a one-node cluster and the web console in one process, for development.
 
 use std::fs::{self, File, TryLockError};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,10 +20,11 @@ use crate::exit::Conflict;
 use crate::output::Output;
 
 const NODE_ID: u64 = 1;
-/// The node's data is in this subdirectory, so that `--dir` never opens that of a real node without its access control.
+/// The subdirectory of `--dir` that holds the node's data. Using a subdirectory ensures that `--dir` cannot open a
+/// production node's data directory without access control.
 const DATA: &str = "dev-node";
 const LOCK: &str = "dev.lock";
-/// Time limit for the node to lead; far longer than it takes.
+/// Generous timeout for the node to become the leader.
 const LEAD_WITHIN: Duration = Duration::from_secs(120);
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 
@@ -48,7 +49,7 @@ pub struct Args {
     web: SocketAddr,
 }
 
-/// Where everything is, once it is ready.
+/// The addresses and the data directory that `ordo dev` prints once it is ready.
 #[derive(Serialize)]
 struct DevAddresses {
     cluster: String,
@@ -93,7 +94,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             dir: std::path::absolute(&args.dir)?.display().to_string(),
         };
         announce(global, &addresses)?;
-        // The server stops when this future is dropped.
+        // Never complete: the web server runs until this future is dropped.
         std::future::pending::<Result<()>>().await
     };
     let ended = tokio::select! {
@@ -110,7 +111,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     }
 }
 
-/// Locks the directory before any port is taken, so that a second run reports the first one.
+/// Takes the lock on the directory. This happens before any port is bound, so that a second `ordo dev` reports the
+/// running instance and not a port conflict.
 fn lock(dir: &Path) -> Result<File> {
     let shown = dir.display();
     fs::create_dir_all(dir).with_context(|| format!("creating the directory {shown}"))?;
@@ -124,7 +126,8 @@ fn lock(dir: &Path) -> Result<File> {
     }
 }
 
-/// Binds the ports first, because the node's membership has to name them.
+/// Starts the node. The ports are bound first, because the membership needs the actual addresses, which are unknown
+/// until then for port 0.
 async fn start_node(args: &Args) -> Result<ServeHandle> {
     let bind = async |address: SocketAddr, flag: &str| {
         let listening = Listening::bind(address).await;
@@ -153,7 +156,8 @@ async fn start_node(args: &Args) -> Result<ServeHandle> {
     Ok(ordo_node::start(config, seams).await?)
 }
 
-/// Initializes a new node, waits until it leads, and records the addresses that it has in this run.
+/// Initializes the cluster if the node is new, waits until the node is the leader, and updates the membership if the
+/// node's addresses have changed since the last run.
 async fn lead(public: SocketAddr, peer: SocketAddr) -> Result<()> {
     let public = public.to_string();
     let peer = peer.to_string();
@@ -196,7 +200,7 @@ fn announce(global: &Global, addresses: &DevAddresses) -> Result<()> {
         dir,
         ..
     } = addresses;
-    // A context or ORDO_CLUSTER may point the other commands at a real cluster.
+    // Suggest an `export` if a context or `ORDO_CLUSTER` points other commands elsewhere, possibly at a real cluster.
     let export = if global
         .addresses()
         .is_ok_and(|known| known.contains(cluster))

@@ -1,4 +1,4 @@
-//! `ordo dlq`.
+//! `ordo dlq`: inspects, redrives, edits, discards and exports dead letters.
 
 mod across;
 mod discard;
@@ -20,10 +20,10 @@ use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::output::{self, Output};
 use crate::views::{DeadLetter, DeadLetterRow};
 
-/// Dead letters listed at once across interfaces.
+/// Page size for listing dead letters across interfaces.
 const LISTED_AT_ONCE: u32 = 1_000;
 
-/// For commands that may be about another failure than the one that the operator has seen.
+/// Help text for commands that, without `--turn`, may act on a newer failure than the one that the operator inspected.
 const OF_ANY_TURN: &str = "An unreleased message may have been redriven and failed again since you inspected it. \
                            Pass --turn with the value from `ordo dlq show` to act only on the failure that you \
                            saw.";
@@ -218,7 +218,8 @@ fn note_cut_off(limit: usize) {
     ));
 }
 
-/// Converts the filter of a command that changes nothing.
+/// Converts the filter of a read-only command. A blank option only causes a note here, whereas commands that change
+/// dead letters refuse it.
 fn for_reading(filter: &Filter) -> DeadLetterFilter {
     if let Some(option) = filter.blank_option() {
         output::note(&format!("{option} is empty and matches every dead letter"));
@@ -234,7 +235,7 @@ fn rows(output: Output, dead_letters: Vec<proto::DeadLetter>, withheld: bool) ->
     output.rows(&rows, "no dead letters")
 }
 
-/// Names the dead letter of a selection that has a sequence.
+/// Identifies the single dead letter that `selection` and `sequence` refer to.
 fn name_of(selection: Selection, sequence: u64) -> Name {
     Name {
         interface: selection.interface.unwrap_or_default(),
@@ -243,7 +244,7 @@ fn name_of(selection: Selection, sequence: u64) -> Name {
     }
 }
 
-/// Reports what matches and was left out.
+/// Prints notes about dead letters that matched the filter but were not processed.
 fn note_left(more: bool, being_redriven: u64, key_held: u64) {
     if more {
         eprintln!("more dead letters match");

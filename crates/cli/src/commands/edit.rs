@@ -1,4 +1,4 @@
-//! The new contents of a message, for every command that edits one.
+//! Options that give a message new contents, shared by every command that edits a message.
 
 use std::path::{Path, PathBuf};
 
@@ -43,7 +43,7 @@ pub struct Edit {
 }
 
 impl Edit {
-    /// The contents of a dead letter after the edit.
+    /// Fetches a dead letter's contents and applies the edit to them. With `--from-original`, nothing is fetched.
     pub async fn of_dead_letter(
         self,
         admin: &Admin,
@@ -63,7 +63,7 @@ impl Edit {
         self.applied_to(found.payload, found.headers)
     }
 
-    /// These contents after the edit.
+    /// Applies the edit to `payload` and `headers`, and returns the new contents.
     pub fn applied_to(self, payload: Bytes, headers: Vec<Header>) -> Result<MessageEdit> {
         let payload = match (&self.payload, &self.item) {
             (Some(path), Some(key)) => with_item(&payload, key, read(path, self.raw)?)?,
@@ -78,7 +78,8 @@ impl Edit {
     }
 }
 
-/// Reads a new payload. An empty one usually means that the command before it in a pipeline failed.
+/// Reads the new payload, and normalizes the line ends of an HL7 message unless `raw` is set. An empty payload is
+/// refused, except from `/dev/null`, because it usually means that an earlier command in the pipeline failed.
 fn read(path: &Path, raw: bool) -> Result<Bytes> {
     let payload = input::payload(path)?;
     if payload.is_empty() && path != Path::new("/dev/null") {
@@ -99,7 +100,7 @@ fn read(path: &Path, raw: bool) -> Result<Bytes> {
     }
 }
 
-/// A multipart order in which the item with this key has another payload.
+/// Re-encodes a multipart order, with `payload` replacing the payload of the item with this key.
 fn with_item(order: &[u8], key: &str, payload: Bytes) -> Result<Bytes> {
     let Some(mut items) = items_in(order) else {
         let text = "--item is for a multipart order, and this message is none; omit --item to replace its whole payload";
@@ -114,7 +115,7 @@ fn with_item(order: &[u8], key: &str, payload: Bytes) -> Result<Bytes> {
     Ok(Order { items }.encode_to_vec().into())
 }
 
-/// Sets headers by their names; an empty value removes one.
+/// Applies `changes` to `headers` by name. A change with an empty value removes the header.
 fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
     for change in changes {
         headers.retain(|header| header.name != change.name);

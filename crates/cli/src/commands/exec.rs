@@ -1,4 +1,5 @@
-//! Programs that handle messages: payload on standard input, answer by exit status.
+//! Runs the `--exec` program of `ordo work` and `ordo consume`. The program gets the payload on standard input and
+//! reports the result through its exit status.
 
 mod group;
 mod pipes;
@@ -23,40 +24,44 @@ use self::pipes::Pipes;
 use crate::input::PAYLOAD_BYTES_MAX;
 use crate::{output, values, views};
 
-/// EX_TEMPFAIL of sysexits.h: try again later.
+/// `EX_TEMPFAIL` from `sysexits.h`: retry the message later.
 const RETRY: i32 = 75;
-/// EX_DATAERR: never try again.
+/// `EX_DATAERR` from `sysexits.h`: reject the message permanently.
 const REJECT: i32 = 65;
-/// EX_NOPERM: not wanted downstream.
+/// `EX_NOPERM` from `sysexits.h`: filter the message out, so that it is not delivered.
 const FILTER: i32 = 77;
-/// EX_UNAVAILABLE: something that the program needs, or the receiver, can't be reached.
+/// `EX_UNAVAILABLE` from `sysexits.h`: the receiver, or another dependency of the program, is unreachable.
 const UNAVAILABLE: i32 = 69;
-/// The shell may not run the program.
+/// The shell's exit status for a program that is not executable.
 const NOT_ALLOWED: i32 = 126;
-/// The shell does not find the program.
+/// The shell's exit status for a program that was not found.
 const NOT_FOUND: i32 = 127;
-/// The shell reports that SIGKILL or SIGTERM has ended the program.
+/// The shell's exit statuses for a program that was killed by SIGKILL or SIGTERM.
 const KILLED: [i32; 2] = [128 + 9, 128 + 15];
 
-/// Default time limit of a program for one message.
+/// Default `--exec-timeout`, in seconds: how long the program may run for one message.
 pub const TIMEOUT: &str = "600";
-/// Time after a program's exit in which its children may still write its output, as a process substitution does.
+/// How long to keep reading output after the program exits. Child processes, such as a process substitution, may still
+/// be writing.
 const OUTPUT_GRACE: Duration = Duration::from_millis(200);
-/// Time for which a killed program's verdict waits for a request to stop. A service manager signals all processes of a
-/// service at once, and this one may notice the program's end before its own signal.
+/// How long to wait for this process's own stop signal after a program was killed, before deciding the verdict. A
+/// service manager signals all processes of a service at once, and the program's exit may be noticed first.
 const STOP_GRACE: Duration = Duration::from_millis(500);
-/// Most finished programs whose background processes are left running; each costs two file descriptors.
+/// Maximum number of finished runs whose background processes are left running. Each such run holds two file
+/// descriptors.
 const BACKGROUND_MAX: usize = 256;
 const BACKGROUND_CHECK_EVERY: Duration = Duration::from_millis(200);
-/// Makes the shell wait for a line feed, which is sent once the guard knows its process group.
+/// Prefix for the shell command that blocks until a line feed arrives on standard input. The line feed is sent after
+/// the process group is registered with the guard process, so the program never runs unguarded.
 const GATE: &str = "read -r _ || exit; ";
 const HEADER_PREFIX: &str = "ORDO_HEADER_";
-/// Headers of the W3C trace context, and the variables in which OpenTelemetry expects them.
+/// The environment variables in which OpenTelemetry expects the W3C trace context. The message headers have the same
+/// names, ignoring case.
 const TRACE_VARIABLES: [&str; 2] = ["TRACEPARENT", "TRACESTATE"];
-/// Characters of a `defer` line that a reason quotes.
+/// Maximum number of characters of an invalid `defer` line that may be quoted in a failure reason.
 const QUOTED_MAX: usize = 40;
 
-/// What the help of `--exec` says for workers and consumers alike.
+/// The part of the `--exec` help text that `ordo work` and `ordo consume` share.
 pub const HELP: &str = "Each header is passed as ORDO_HEADER_<NAME>, with the name in upper case and every \
                         character other than a letter or digit replaced by _. ORDO_HEADERS contains all headers as \
                         a JSON object. The headers traceparent and tracestate are also passed as TRACEPARENT and \
@@ -67,7 +72,7 @@ pub const HELP: &str = "Each header is passed as ORDO_HEADER_<NAME>, with the na
                         its output open. On SIGTERM or SIGINT a running program is allowed to finish; a second \
                         signal kills it. The program's process group is always killed when this command exits.";
 
-/// A command line for the shell.
+/// Runs a shell command once for each message.
 #[derive(Clone, Debug)]
 pub struct Exec {
     command: String,
@@ -75,12 +80,13 @@ pub struct Exec {
     filter: FilterStatus,
     guard: Arc<Guard>,
     background: Arc<Semaphore>,
-    /// Header variables of this process, which belong to another message.
+    /// Names of the `ORDO_HEADER_*` variables in this process's own environment. They describe another message, so they
+    /// are removed from the program's environment.
     inherited: Vec<String>,
     stopping: watch::Sender<bool>,
 }
 
-/// The exit status by which a program filters a message, if it can.
+/// The exit status with which a program filters a message out. `None` disables filtering.
 #[derive(Clone, Copy, Debug)]
 pub struct FilterStatus(Option<i32>);
 
@@ -98,32 +104,32 @@ impl std::str::FromStr for FilterStatus {
     }
 }
 
-/// A program's verdict on a message.
+/// The result of running the `--exec` program for one message. Each `String` is the reason to record.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// Exit status 0, with the program's standard output.
     Done(Bytes),
-    /// Exit status 75, and every other one without a meaning.
+    /// Exit status 75, or any other nonzero status that has no special meaning.
     Retry(String),
-    /// Exit status 75 with `defer` and a time span on the first line of standard output.
+    /// Exit status 75, with `defer` and a duration on the first line of standard output.
     Defer {
-        /// That time span.
+        /// How long to defer the message.
         after: Duration,
-        /// The rest of standard output.
+        /// The defer state: the standard output that follows the `defer` line.
         state: Bytes,
-        /// Reason for those who can't defer.
+        /// The failure reason to use if the caller is a consumer, which cannot defer.
         reason: String,
     },
-    /// Exit status 75 with a `defer` line that is not understood.
+    /// Exit status 75 with a malformed or misplaced `defer` line.
     InvalidDefer(String),
-    /// Exit status 65.
+    /// Exit status 65, or the program's output exceeded the maximum payload size.
     Reject(String),
-    /// The [`FilterStatus`], by default 77.
+    /// The exit status is the [`FilterStatus`], by default 77.
     Filter(String),
     /// Exit status 69, or the program could not be run.
     Unavailable(String),
-    /// Ended by a signal or for its time limit, or with exit status 137 or 143 while this process is stopping: nobody
-    /// knows how far it got.
+    /// The program was killed by a signal or by the timeout, or exited with status 137 or 143 while this process was
+    /// stopping. The message may or may not have been handled.
     Killed(String),
 }
 
@@ -150,7 +156,7 @@ impl std::fmt::Debug for Verdict {
 }
 
 impl Exec {
-    /// Creates a runner that passes `command` to `sh -c`, with a time limit of `time_max`; zero stands for none.
+    /// Creates a runner that passes `command` to `sh -c`. `time_max` limits each run, and zero means no limit.
     pub fn new(command: String, time_max: Duration) -> Self {
         let time_max = (!time_max.is_zero()).then_some(time_max);
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
@@ -167,17 +173,18 @@ impl Exec {
         }
     }
 
-    /// Records that this process was asked to stop, which may also be what ends its programs.
+    /// Records that this process was asked to stop. The same signal may also kill the running programs, which then does
+    /// not count as a failure of their messages.
     pub fn begin_stopping(&self) {
         self.stopping.send_replace(true);
     }
 
-    /// Returns true after [`Self::begin_stopping`] on any clone.
+    /// Returns true once [`Self::begin_stopping`] has been called on this runner or any clone.
     pub fn is_stopping(&self) -> bool {
         *self.stopping.borrow()
     }
 
-    /// Replaces the exit status that filters a message.
+    /// Sets the exit status that filters a message out. `None` keeps the current setting.
     pub fn filtering_with(self, filter: Option<FilterStatus>) -> Self {
         Self {
             filter: filter.unwrap_or(self.filter),
@@ -185,8 +192,8 @@ impl Exec {
         }
     }
 
-    /// Runs the program for one message, with `headers` and `variables` added to its environment. Dropping the future
-    /// kills the program and everything it has started.
+    /// Runs the program for one message, with `headers` and `variables` added to the environment. Dropping the future
+    /// kills the program and all its descendants.
     pub async fn run(
         &self,
         payload: &Bytes,
@@ -235,13 +242,14 @@ impl Exec {
             }
             return verdict;
         };
-        // What a killed program has started must not run beside the next try.
+        // Kill any processes that the killed program left behind, so that they cannot run concurrently with the retry.
         drop(group);
         let mut stopping = self.stopping.subscribe();
         let stop = stopping.wait_for(|is_stopping| *is_stopping);
         let is_stopping = timeout(STOP_GRACE, stop).await.is_ok();
         if status.code().is_some() && !is_stopping {
-            // The message may be the cause, as when it makes a command run out of memory.
+            // Status 137 or 143 outside a shutdown counts as an attempt, because the message may be the cause, for
+            // example by making a command run out of memory.
             Verdict::Retry(reason)
         } else {
             Verdict::Killed(reason)
@@ -264,7 +272,8 @@ impl Exec {
             let is_it = |header: &&Header| {
                 header.name.eq_ignore_ascii_case(variable) && !header.value.contains('\0')
             };
-            // This process's own context is not that of the message.
+            // If the message has no such header, remove the variable: this process's own trace context is unrelated to
+            // the message.
             match headers.iter().find(is_it) {
                 Some(header) => command.env(variable, &header.value),
                 None => command.env_remove(variable),
@@ -281,7 +290,8 @@ impl Exec {
         Ok((child, group))
     }
 
-    /// Lets the background processes of a finished program run, for the time limit at most.
+    /// Lets the background processes of a finished program keep running, and kills them after `time_max`. Kills them
+    /// immediately if `BACKGROUND_MAX` earlier runs still have background processes.
     fn leave_running(&self, mut group: Group, mut pipes: Pipes) {
         let Ok(permit) = Arc::clone(&self.background).try_acquire_owned() else {
             output::note(&format!(
@@ -308,7 +318,8 @@ impl Exec {
         });
     }
 
-    /// Says on standard error if background processes are about to be killed with this process.
+    /// Prints a note to standard error if background processes are still running, because they are killed when this
+    /// process exits.
     pub fn note_background(&self) {
         let runs = BACKGROUND_MAX - self.background.available_permits();
         if runs > 0 {
@@ -319,7 +330,8 @@ impl Exec {
     }
 }
 
-/// Writes and reads concurrently until the program exits. Returns no status if its output is too large.
+/// Writes the payload to the program and reads its output concurrently, until the program exits. Returns `None` as soon
+/// as the output exceeds the maximum payload size.
 async fn exit_of(
     child: &mut Child,
     pipes: &mut Pipes,
@@ -337,7 +349,7 @@ async fn exit_of(
         tokio::select! {
             status = child.wait() => return status.map(Some),
             written = &mut write, if is_writing => match written {
-                // A program need not read its whole input.
+                // Ignore a broken pipe, because a program need not read all its input.
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(error),
                 _ => is_writing = false,
             },
@@ -350,7 +362,8 @@ async fn exit_of(
     Ok(None)
 }
 
-/// The variables for a message's headers. Of two names that give the same variable, the later header wins.
+/// Builds the environment variables for a message's headers. If two header names map to the same variable, the later
+/// header wins.
 fn header_variables(headers: &[Header]) -> BTreeMap<String, String> {
     let variable = |header: &Header| {
         let name = header
@@ -370,7 +383,7 @@ fn header_variables(headers: &[Header]) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Returns what follows the word `defer` at the start of a line.
+/// Returns the rest of `line` if it starts with `defer`, ignoring case, surrounding white space and a byte order mark.
 fn after_defer(line: &str) -> Option<&str> {
     let (word, rest) = line
         .trim_start_matches('\u{feff}')
@@ -379,8 +392,9 @@ fn after_defer(line: &str) -> Option<&str> {
     word.eq_ignore_ascii_case("defer").then_some(rest)
 }
 
-/// Reads `defer 15m` on the first line of the output; what follows that line is the state. An error says why a line
-/// that begins with `defer` is not understood.
+/// Parses a request such as `defer 15m` on the first line of `output`, and returns the delay and the defer state, which
+/// is the rest of the output. Returns `None` if there is no `defer` line, and an error text if that line is malformed
+/// or misplaced.
 pub fn deferral(
     output: &Bytes,
     last_error_line: &str,
@@ -388,7 +402,8 @@ pub fn deferral(
     let mut lines = output.split(|byte| *byte == b'\n');
     let first = lines.next().unwrap_or_default();
     if let Some(time) = after_defer(&String::from_utf8_lossy(first)) {
-        // The output may be a payload, of which no more than this may reach a reason.
+        // The parse error quotes the text, which may be payload data. Limit how much of it can leak into a failure
+        // reason.
         if time.chars().count() > QUOTED_MAX {
             return Err("the line is too long; expected a line such as `defer 15m`".to_owned());
         }

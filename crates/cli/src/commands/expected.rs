@@ -1,4 +1,5 @@
-//! The options that tie a change to what an operator has seen before.
+//! The `--instance` and `--plan-id` options, which make a change conditional on the state that the operator inspected
+//! earlier.
 
 use anyhow::{Result, bail};
 use ordo_client::Admin;
@@ -9,7 +10,7 @@ use crate::args;
 use crate::exit::UsageError;
 use crate::output::{self, Output};
 
-// For a change of one interface.
+// The `--instance` option, for commands that change one interface.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ExpectedInstance {
     /// Act only on this instance of the interface, as `ordo interface show` prints it. If the interface has since been
@@ -18,7 +19,7 @@ pub struct ExpectedInstance {
     instance: Option<String>,
 }
 
-// For a change of many interfaces.
+// The `--plan-id` option, for commands that change many interfaces.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ExpectedPlan {
     /// Act only if that does what the dry run with this id has shown, on the same instances of the interfaces.
@@ -35,7 +36,7 @@ fn parse(text: &str) -> Result<String, String> {
 }
 
 impl ExpectedInstance {
-    /// Calls that are tied to the given instance, if there is one.
+    /// Returns an admin client whose calls on `interface` are pinned to `--instance`, if that option was given.
     pub fn on(&self, admin: &Admin, interface: &str) -> Admin {
         match &self.instance {
             Some(instance) => admin.clone().for_instance(interface, instance),
@@ -43,8 +44,9 @@ impl ExpectedInstance {
         }
     }
 
-    /// For a command that reads before it changes: calls that are tied to the given instance, or else to the current one.
-    /// A dry run names that.
+    /// Returns an admin client pinned to `--instance`, or else to the interface's current instance, so that a command
+    /// that reads and then writes acts on one instance throughout. A dry run without `--instance` prints the option
+    /// that confirms the current instance.
     pub async fn pin(&self, admin: &Admin, interface: &str, dry_run: bool) -> Result<Admin> {
         if self.instance.is_some() {
             return Ok(self.on(admin, interface));
@@ -59,7 +61,8 @@ impl ExpectedInstance {
         Ok(admin.clone().for_instance(interface, &current))
     }
 
-    /// Fails unless the interface has the given instance now. For a plan, which is tied to the instance that it reads.
+    /// Fails if `--instance` was given and differs from the interface's current instance. This suffices for commands
+    /// that build a plan, because a plan is pinned to the instance that it reads.
     pub async fn check(&self, admin: &Admin, interface: &str) -> Result<()> {
         if let Some(expected) = &self.instance {
             instance::check(expected, &admin.get_interface(interface).await?)?;
@@ -67,7 +70,7 @@ impl ExpectedInstance {
         Ok(())
     }
 
-    /// Refuses the option in a command about many interfaces.
+    /// Fails if `--instance` was given. Called by commands that act on many interfaces.
     pub fn forbid(&self) -> Result<()> {
         if self.instance.is_some() {
             bail!(UsageError(
@@ -79,22 +82,22 @@ impl ExpectedInstance {
 }
 
 impl ExpectedPlan {
-    /// Fails if the option names another plan.
+    /// Fails if `--plan-id` was given and differs from `plan_id`.
     pub fn check(&self, plan_id: &str) -> Result<()> {
         Ok(instance::check_plan(self.plan_id.as_deref(), plan_id)?)
     }
 
-    /// The id, if the option is given.
+    /// Returns the value of `--plan-id`, if given.
     pub fn id(&self) -> Option<String> {
         self.plan_id.clone()
     }
 
-    /// Returns true if the option is given.
+    /// Returns true if `--plan-id` was given.
     pub const fn is_given(&self) -> bool {
         self.plan_id.is_some()
     }
 
-    /// Refuses the option in a command that makes no plan.
+    /// Fails if `--plan-id` was given. Called by commands that build no plan.
     pub fn forbid(&self) -> Result<()> {
         if self.is_given() {
             bail!(UsageError(
@@ -104,7 +107,8 @@ impl ExpectedPlan {
         Ok(())
     }
 
-    /// Tells the user how to confirm a dry run. JSON output has the id.
+    /// Prints the `--plan-id` option that confirms a dry run. Prints nothing in JSON mode, whose output already
+    /// contains the id.
     pub fn offer(output: Output, plan_id: &str) {
         if !output.is_json() {
             output::note(&format!(

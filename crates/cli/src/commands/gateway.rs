@@ -1,4 +1,4 @@
-//! `ordo gateway`.
+//! `ordo gateway`: runs the HL7 and webhook gateway, checks its configuration, or lists refused messages.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,8 @@ use crate::output::Output;
 use crate::supervisor;
 use crate::views::RefusalRow;
 
-/// Time for each call of `ordo gateway check`, which has to work without a cluster too.
+/// Timeout for each cluster call of `ordo gateway check`. The timeout is short because the check must also work without
+/// a reachable cluster.
 const CHECK_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
@@ -94,7 +95,8 @@ fn refusals(global: &Global, args: RefusalsArgs) -> Result<()> {
         })?,
         (None, None) => return Err(UsageError("specify --config or --state".to_owned()).into()),
     };
-    // A gateway creates the file when it starts; without it, an empty list would hide a mistyped path.
+    // A gateway creates the refusals file at startup. If the file is missing, fail: an empty list would hide a mistyped
+    // path.
     if matches!(directory.join(refusals::FILE_NAME).try_exists(), Ok(false)) {
         let text = format!(
             "{} has no {}: no gateway has run with this state directory",
@@ -167,14 +169,15 @@ async fn check(global: &Global, args: &CheckArgs) -> Result<()> {
     Output::new(global.output).done(&text, &object)
 }
 
-/// Checks the files, and creates the client of the configured cluster, which connects on first use. Returns it with
-/// warnings about credentials that are not used. Global credentials that apply are entered into `config`.
+/// Checks the files that `config` names, and creates the cluster client, which connects lazily. Also returns warnings
+/// about credentials that are ignored. If the global credentials (flags, environment or context) are used, copies them
+/// into `config`.
 fn connect(global: &Global, config: &mut GatewayConfig) -> Result<(Cluster, Vec<String>)> {
     config
         .check_files()
         .map_err(|errors| UsageError(errors.to_string()))?;
     let min_incarnation = global.min_incarnation()?.max(config.min_incarnation);
-    // With these addresses, a context applies only if it is for this cluster.
+    // Use the gateway's cluster addresses, so that a stored context applies only if it is for the same cluster.
     let global = Global {
         cluster: config.cluster.clone(),
         min_incarnation: Some(min_incarnation),
@@ -220,7 +223,7 @@ fn connect(global: &Global, config: &mut GatewayConfig) -> Result<(Cluster, Vec<
     Ok((cluster, warnings))
 }
 
-/// Reads a configuration, and checks what `change` makes of it.
+/// Reads a gateway configuration, applies the overrides in `change`, and validates the result.
 fn load(path: &Path, change: impl FnOnce(&mut GatewayConfig)) -> Result<GatewayConfig, UsageError> {
     GatewayConfig::load(path, change)
         .map_err(|errors| UsageError(format!("{}:\n{errors}", path.display())))

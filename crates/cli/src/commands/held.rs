@@ -1,4 +1,4 @@
-//! `ordo held`.
+//! `ordo held`: lists the holds and dead letters that wait for an operator, with the commands that resolve them.
 
 use std::collections::HashMap;
 
@@ -111,7 +111,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     )
 }
 
-/// A final rejection gets the command that sends all failed messages of its problem on its interface.
+/// Converts a hold to a table row. For a final rejection, the suggested command retries all of the problem's failed
+/// messages on that interface.
 fn row_of(held: Held, problem_id: &str) -> HeldRow {
     let mut row = HeldRow::from(held);
     if row.final_rejection {
@@ -125,8 +126,8 @@ fn row_of(held: Held, problem_id: &str) -> HeldRow {
     row
 }
 
-/// Points to the messages that wait for a circuit breaker. They need no operator, so they are not listed as holds, and a
-/// failure to find them does not fail the command.
+/// Prints a note for each outage in which messages wait for a circuit breaker. Such messages need no operator, so they
+/// are not listed as holds, and errors in looking them up are ignored.
 async fn note_outages(admin: &Admin, prefix: &str) {
     let request = ListProblemsRequest {
         prefix: prefix.to_owned(),
@@ -146,7 +147,7 @@ async fn note_outages(admin: &Admin, prefix: &str) {
     }
 }
 
-/// Gives the failure to read a problem its exit status.
+/// Converts a `PlanError` into the error type that yields the matching exit status.
 pub fn plan_error(error: PlanError) -> Error {
     match error {
         PlanError::Call(error) => error.into(),
@@ -155,15 +156,16 @@ pub fn plan_error(error: PlanError) -> Error {
     }
 }
 
-/// One row for each interface with dead letters other than those that its holds stand for.
+/// Builds one row for each interface that has dead letters beyond those already represented by an entry of `held`.
 fn dead_letter_rows(held: &[Held], interfaces: Vec<Interface>) -> Vec<HeldRow> {
     let mut listed: HashMap<&str, u64> = HashMap::new();
     for hold in held {
         *listed.entry(&hold.interface).or_default() += if is_of_key(hold) {
-            // The failed message and the parked ones.
+            // A key hold represents the failed message and the messages parked behind it.
             1 + hold.behind
         } else {
-            // The head of a held destination is no dead letter yet.
+            // A stage's failure hold represents one dead letter. The head of a held destination is not a dead letter
+            // yet, and neither is an expired order.
             u64::from(hold.destination.is_empty() && hold.expired_orders == 0)
         };
     }

@@ -1,4 +1,4 @@
-//! `ordo interface`.
+//! `ordo interface`: creates, shows, changes and deletes interfaces.
 
 pub mod bulk;
 mod export;
@@ -186,7 +186,7 @@ fn first_sequence() -> RangedU64ValueParser<u64> {
     clap::value_parser!(u64).range(1..=FIRST_SEQUENCE_MAX)
 }
 
-/// Fails if an interface would still refuse messages after it is resumed.
+/// Fails if the interface is switched back, because it would still refuse messages after being resumed.
 fn check_resumable(interface: &proto::Interface) -> Result<()> {
     if interface.forwarding {
         let name = &interface.name;
@@ -286,7 +286,8 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
     Ok(created.into())
 }
 
-/// Recommends the safe preset to a person; scripts see nothing.
+/// Recommends the `safe` preset if standard error is a terminal, so that scripts do not see the advice. `how` says how
+/// to enable the preset.
 pub fn advise_preset(how: &str) {
     if io::stderr().is_terminal() {
         output::note(&format!(

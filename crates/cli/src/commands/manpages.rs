@@ -1,4 +1,4 @@
-//! `ordo manpages`.
+//! `ordo manpages`: generates a man page for each command.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -18,10 +18,11 @@ pub struct Args {
     dir: PathBuf,
 }
 
-/// Writes a page for `command` and for each of its subcommands.
+/// Writes a man page for `command` and for each of its subcommands.
 pub fn run(global: &Global, args: &Args, command: clap::Command) -> Result<()> {
     let directory = args.dir.display().to_string();
-    // A page puts "v" before the version, and the long one begins with the commit.
+    // Use the short version string: a man page prefixes the version with "v", and the long version starts with the
+    // commit.
     let mut command = command.long_version(None).disable_help_subcommand(true);
     command.build();
     fs::create_dir_all(&args.dir)
@@ -40,7 +41,7 @@ fn write(command: &clap::Command, directory: &Path) -> io::Result<()> {
     let examples = crate::help::examples(command).join("\n");
     if !examples.is_empty() {
         let mut section = Roff::new();
-        // `nf` turns off wrapping.
+        // The roff request `nf` (no fill) turns off line wrapping.
         section.control("SH", ["EXAMPLES"]).control("nf", []);
         section.text([roman(examples)]).to_writer(&mut page)?;
     }

@@ -1,4 +1,4 @@
-//! `ordo message`.
+//! `ordo message`: finds, lists, counts and shows messages, and reads their payloads.
 
 mod count;
 mod filters;
@@ -208,8 +208,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     }
 }
 
-/// Asks until there are as many messages as wanted, or no more: of those that a node looks at, few may be of the time.
-/// Returns the sequence to go on after, if there are more.
+/// Pages through `FindMessages` until `request.limit` messages are found or none remain. Several calls may be needed,
+/// because few of the messages that a node scans in one call may fall in the time range. If more messages remain, also
+/// returns the sequence after which to continue.
 pub async fn found(
     admin: &Admin,
     mut request: FindMessagesRequest,
@@ -291,7 +292,8 @@ impl Read {
         }
     }
 
-    /// The one destination of which a reply is kept.
+    /// Returns the only destination whose reply to the message is stored. Fails if there is no such destination, or
+    /// more than one.
     async fn only_replier(&self, admin: &Admin) -> Result<String> {
         let admin = admin.clone().without_contents();
         let selector = MessageSelector::Sequence(self.sequence);
@@ -312,7 +314,7 @@ impl Read {
 }
 
 impl Find {
-    /// Returns true if it needs the search of version 0.2.
+    /// Returns true if the query needs the `SearchMessages` RPC, added in version 0.2, and not `FindMessages`.
     fn is_search(&self) -> bool {
         self.is_across() || self.text.is_some() || self.cursor.is_some()
     }
@@ -322,7 +324,8 @@ impl Find {
     }
 
     fn search(mut self) -> Result<SearchMessagesRequest> {
-        // Without an interface's name, the text is the first argument.
+        // With `--prefix` or `--all` there is no interface argument, so clap has parsed the search text into
+        // `interface`.
         let text = if self.is_across() {
             self.interface.take()
         } else {

@@ -1,4 +1,4 @@
-//! One file per command.
+//! The implementations of the commands, one module for each, and the helpers that they share.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -53,17 +53,19 @@ pub mod web;
 pub mod why;
 pub mod work;
 
-/// Time without an answer after which the reason is printed.
+/// How long a command waits for a response before printing the reason for the delay. Also the timeout of the call that
+/// looks up the reason.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Time since 1970, by this machine's clock.
+/// Returns the time since the Unix epoch, by this machine's clock.
 fn now() -> Duration {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
 }
 
-/// The error for an action that needs contents which a node has withheld.
+/// Builds the permission error for an action that needs message contents, which the node withheld because the caller
+/// lacks the role `reader`.
 pub fn needs_reader(action: &str) -> anyhow::Error {
     let text = format!(
         "{action} needs the role `reader` on the interface; an admin can add it with `ordo access grant`"
@@ -71,25 +73,29 @@ pub fn needs_reader(action: &str) -> anyhow::Error {
     refused(Failure::new(Reason::PermissionDenied, text)).into()
 }
 
-/// Returns true if a node and this client do not accept each other's TLS settings. Streams would retry that silently.
+/// Returns true if the call failed because the TLS handshake between this client and a node was refused. Streams would
+/// retry such a failure silently.
 fn is_refused_handshake(error: &CallError) -> bool {
     error.refusal().is_about_credentials() && error.refusal().reason == Reason::Unspecified
 }
 
-/// Says on standard error if no leader can be reached, if no interface has the prefix, or if none of those has one of
-/// the stages. A worker or a watch keeps waiting, since all of that may change. Resolves only if a handshake is refused.
+/// Prints a note to standard error if a worker or watch has nothing to wait for: no leader is reachable, no interface
+/// has `prefix`, or one of `stages` exists on no such interface. The command keeps waiting, because any of these may
+/// change. The future resolves only if the TLS handshake is refused.
 async fn explain_futile_wait(cluster: &Cluster, prefix: String, stages: Vec<String>) -> CallError {
     match missing(&cluster.admin().timeout(PATIENCE), &prefix, stages).await {
         Ok(None) => {}
         Ok(Some(missing)) => output::note(&format!("waiting: {missing}")),
         Err(error) if is_refused_handshake(&error) => return error,
-        // The command's own stream finds out whether it is denied too.
+        // Only this probe call may have been denied. The command's own stream reports a denial if it gets one too.
         Err(error) if error.refusal().is_about_credentials() => {}
         Err(error) => output::note(&format!("waiting: {error}")),
     }
     std::future::pending().await
 }
 
+/// Describes what does not exist yet: any interface with `prefix`, or some of `stages` on those interfaces. Returns
+/// `None` if nothing is missing.
 async fn missing(
     admin: &Admin,
     prefix: &str,
@@ -97,7 +103,7 @@ async fn missing(
 ) -> Result<Option<String>, CallError> {
     let mut request = ListInterfacesRequest {
         prefix: prefix.to_owned(),
-        // The first interface usually settles it.
+        // Fetch only one interface at first, because it usually has all the stages.
         limit: 1,
         ..ListInterfacesRequest::default()
     };

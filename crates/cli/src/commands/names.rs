@@ -1,4 +1,4 @@
-//! The option that selects interfaces by a list of their names.
+//! The `--names-from` option, which selects interfaces from a list of names in a file.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use ordo_model::resume::selected;
 use super::held::plan_error;
 use crate::input;
 
-// For a command that has `--prefix`.
+// The `--names-from` option. The enclosing command must also have `--prefix`, because this option declares a conflict
+// with it.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct NamesFrom {
     /// Select the interfaces that this file names, one in each line; `-` is standard input. A CSV file, or the output
@@ -31,13 +32,14 @@ impl NamesFrom {
         self.names_from.is_some()
     }
 
-    /// Reads the named interfaces, or else those with a prefix, or else all.
+    /// Fetches the interfaces named by `--names-from` if given, otherwise those with `prefix` if given, and otherwise
+    /// all interfaces.
     pub async fn or_prefix(&self, admin: &Admin, prefix: Option<&str>) -> Result<Vec<Interface>> {
         let found = selected(admin, prefix.unwrap_or_default(), self.names_from.as_ref());
         found.await.map_err(plan_error)
     }
 
-    /// Checks the names, and keeps those of the interfaces that have dead letters.
+    /// Checks that all named interfaces exist, and narrows the list to the interfaces that have dead letters.
     pub async fn keep_with_dead_letters(&mut self, admin: &Admin) -> Result<()> {
         if let Some(names) = &mut self.names_from {
             let found = names.interfaces(admin).await?.into_iter();

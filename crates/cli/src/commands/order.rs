@@ -1,4 +1,4 @@
-//! `ordo order`.
+//! `ordo order`: builds, inspects and abandons multipart orders.
 
 mod unpack;
 
@@ -102,7 +102,7 @@ pub struct List {
     expired: bool,
 }
 
-/// A node would read 0 as the default.
+/// Parses `--within`. Zero is refused, because a node would interpret it as the default.
 fn within(text: &str) -> Result<Duration, String> {
     let time = Some(values::span(text)?).filter(|time| !time.is_zero());
     time.ok_or_else(|| "allowed: more than 0".to_owned())
@@ -184,7 +184,8 @@ fn id(order: Uuid) -> Bytes {
     Bytes::copy_from_slice(order.as_bytes())
 }
 
-/// Says how far an order is.
+/// Prints a multipart order's progress: the number of items and bytes, or the sequence if the order is already
+/// finished.
 fn tell(output: Output, state: Option<OrderState>) -> Result<()> {
     let state = state.unwrap_or_default();
     let sentence = match state.sequence {

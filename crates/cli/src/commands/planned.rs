@@ -18,10 +18,10 @@ use super::expected::ExpectedPlan;
 use crate::exit::{Conflict, NotFound};
 use crate::output::{self, Output};
 
-/// Steps that are printed, apart from JSON.
+/// Maximum number of plan steps in text output. JSON output has all steps.
 const STEPS_SHOWN_MAX: usize = 20;
 
-/// True if a person can answer a question.
+/// Returns true if standard input and standard error are terminals, so that the user can answer a prompt.
 pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
@@ -32,8 +32,8 @@ pub fn warn(risks: &[String]) {
     }
 }
 
-/// Prints the risks, if there are any. On a terminal it then asks whether to go on. The forms of commands that version
-/// 0.5.0 had only [`warn`], because scripts that are started from a terminal use them.
+/// Prints the risks and, on a terminal, asks whether to proceed. Command forms that already existed in version 0.5.0
+/// call only [`warn`], because a prompt would block existing scripts that are started from a terminal.
 pub async fn confirm(risks: &[String]) -> Result<()> {
     warn(risks);
     if risks.is_empty() || !is_interactive() {
@@ -58,7 +58,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
     let finishes = kind == RepairKind::Unspecified;
     let is_unseen = !dry_run && plan.repair.plan_id.is_none();
     let not_kept = plan.left_out(|reason| reason == RepairReason::NotKept);
-    // As in its other forms, a redrive of all that match succeeds if there are none.
+    // Like a plain redrive, a redrive by filter succeeds if no dead letter matches.
     let may_be_empty = finishes || kind == RepairKind::Redrive && plan.parts.is_empty();
     let has_nothing = plan.interfaces_left() == 0 && plan.appended_before() == 0 && !may_be_empty;
     if has_nothing
@@ -93,7 +93,8 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         risks.extend(plan.keyless_redrives());
         confirm(&risks).await?;
     } else if is_unseen && kind == RepairKind::Redrive && !plan.risks().is_empty() {
-        // Unlike `ordo resend`, no script relies on this form going on.
+        // Refuse a risky redrive that was not confirmed. `ordo resend` must proceed for the sake of existing scripts,
+        // but no script relies on this form.
         warn(&plan.risks());
         bail!(Conflict(format!(
             "nothing was sent; to accept this, repeat the command with --plan-id {}",
@@ -120,7 +121,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
     .join("\n");
     let mut object = json!(report);
     object["dry_run"] = json!(dry_run);
-    // A closed pipe must not hide a failure.
+    // Defer any print error: a closed pipe counts as success and would hide a failed execution.
     let printed = output.done(&text, &object);
     executed?;
     if dry_run && !may_be_empty {
@@ -141,7 +142,8 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
     printed
 }
 
-/// After a first signal, it completes the interfaces that it has begun, so that none stays stopped.
+/// Executes the plan. After a first signal, finishes the interfaces that are already in progress, so that none is left
+/// blocked, and starts no others. A second signal aborts immediately.
 async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
     let is_confirmed = plan.repair.plan_id.is_some();
     let to_continue = if plan.repair.kind == RepairKind::Unspecified {
@@ -184,7 +186,7 @@ async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
     Ok(())
 }
 
-/// Failed steps come first.
+/// Formats the report's steps for text output. Failed steps come first, so that truncation does not hide them.
 fn step_lines(kind: RepairKind, dry_run: bool, report: &Report) -> Vec<String> {
     let (planned, running) = match kind {
         RepairKind::Unspecified => ("would complete", "completing"),

@@ -1,4 +1,4 @@
-//! `ordo produce`.
+//! `ordo produce`: sends lines, files or HL7 messages to an interface.
 
 pub(super) mod hl7_file;
 mod id_retention;
@@ -33,12 +33,13 @@ use crate::exit::{DoneInPart, Exit};
 use crate::output::{self, Output};
 use crate::values;
 
-/// Most unanswered messages: at most half of an interface's default `dedup_messages`.
+/// Maximum number of messages in flight, which must not exceed half of an interface's default `dedup_messages`.
 const UNANSWERED_MAX: usize = 500;
-/// Pause in the input after which the answers so far are collected and reported.
+/// If no input arrives for this long, the outstanding responses are awaited and reported.
 const INPUT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Name space of ids made from a producer's name and its numbers, so that the same input gets the same ids again.
+/// UUID v5 namespace for message ids that are derived from the interface, the producer name and the message's number,
+/// so that a rerun with the same input gets the same ids.
 const NUMBERED: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6b1d_0f4a_77c2);
 
 #[derive(Debug, clap::Args)]
@@ -110,7 +111,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         bar: bar(total),
         admin: cluster.admin().timeout(PATIENCE),
         interface: args.interface.clone(),
-        // Nothing may overtake a message that is given up.
+        // Send one message at a time, so that no later message can overtake a refused one.
         unanswered_max: if args.no_wait || args.stop_on_refusal {
             0
         } else {
@@ -133,7 +134,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     tokio::select! {
         sent = sending => sent?,
         () = signals.arrived() => {
-            // Whatever stays unanswered is reported as such.
+            // Ignore errors and the timeout: messages that remain unanswered are reported below.
             let _ = timeout(PATIENCE, run.settle(0)).await;
             run.bar.finish_and_clear();
             let unanswered = run.waiting.front().map(|first| (first.label.as_str(), run.waiting.len()));
@@ -149,6 +150,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     run.finish()
 }
 
+// The state of one run of `ordo produce`.
 struct Run {
     output: Output,
     bar: ProgressBar,
@@ -157,13 +159,15 @@ struct Run {
     unanswered_max: usize,
     waiting: VecDeque<Waiting>,
     progress: Progress,
-    /// A repeated run sends nothing twice. Ids alone, as of HL7 messages, are known for a while only.
+    /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
+    /// alone, as for HL7 files, works only for a limited time.
     is_numbered: bool,
     summary: Summary,
-    /// The first failure; it determines the exit status.
+    /// The failure that determines the exit status: the one with the highest status so far, and the earliest of those.
     worst: Option<anyhow::Error>,
 }
 
+// A message that was sent and awaits its response. `number` is its 1-based position among the input's messages.
 struct Waiting {
     number: u64,
     label: String,
@@ -200,7 +204,7 @@ struct Line<'a> {
 }
 
 impl Run {
-    /// Sends everything and waits for the answers.
+    /// Sends every input item, and waits for all responses.
     async fn pump(
         &mut self,
         mut items: mpsc::Receiver<Result<Item>>,
@@ -271,7 +275,8 @@ impl Run {
         self.settle(0).await
     }
 
-    /// Waits for more input. While there is none, refusals and waits of earlier messages are reported.
+    /// Returns the next input item. If the input stalls, first awaits the messages in flight, so that their refusals
+    /// and delays are reported promptly.
     async fn next(
         &mut self,
         items: &mut mpsc::Receiver<Result<Item>>,
@@ -283,7 +288,7 @@ impl Run {
         Ok(items.recv().await)
     }
 
-    /// Prints a line of JSON. A closed output is a failure here, since the rest of the input is not sent.
+    /// Prints one line of JSON. A closed pipe is a failure here, because the rest of the input will not be sent.
     fn print(&self, line: &Line<'_>) -> Result<()> {
         let accepted = self.summary.accepted;
         self.output.json_line(line).map_err(|error| {
@@ -303,7 +308,8 @@ impl Run {
             .progress
             .would_waste_number(number, message.payload.len())
         {
-            // Without its number, the cluster refuses it in its own words, and the repaired message can still have that.
+            // The payload is too large. Send the message without a number, so that the cluster reports the error and
+            // the number stays free for the corrected message.
             message.producer = Some(String::new());
             message.producer_sequence = None;
         }
@@ -324,10 +330,11 @@ impl Run {
         self.settle(self.unanswered_max).await
     }
 
-    /// Waits until no more than `unanswered` messages are unanswered.
+    /// Processes responses, oldest first, until at most `unanswered` messages remain in flight.
     async fn settle(&mut self, unanswered: usize) -> Result<()> {
         while self.waiting.len() > unanswered {
-            // The message stays in the queue until its outcome is known, so that an interruption can name it.
+            // Keep the message in the queue until the outcome is known, so that an interrupt reports the message as
+            // unanswered.
             let answer = match timeout(PATIENCE, self.waiting[0].receipt.with_original()).await {
                 Ok(answer) => answer,
                 Err(_) => {
@@ -355,7 +362,7 @@ impl Run {
         Ok(())
     }
 
-    /// Tells the user why nothing seems to happen.
+    /// Prints why the message with this `label` has not been accepted yet.
     async fn explain_wait(&self, label: &str) {
         let why = match self.admin.get_interface(&self.interface).await {
             Ok(interface) => wait_of(&interface),
@@ -443,7 +450,7 @@ impl Run {
             .worst
             .as_ref()
             .is_none_or(|worst| Exit::of(&error) > Exit::of(worst));
-        // If no node can be reached, or the caller is denied, the rest of the input is not tried either.
+        // If no node is reachable or the caller is denied, stop: the rest of the input would fail too.
         let is_denied = Exit::of(&error) == Exit::Denied;
         let hopeless = is_denied || Exit::of(&error) == Exit::Unavailable;
         if hopeless {
@@ -521,7 +528,7 @@ impl Run {
     }
 }
 
-/// Reason why an interface takes no message now.
+/// Describes why the interface currently accepts no messages.
 fn wait_of(interface: &proto::Interface) -> String {
     let config = interface.config.clone().unwrap_or_default();
     let last = interface.last_sequence;

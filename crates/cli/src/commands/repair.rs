@@ -1,4 +1,4 @@
-//! `ordo repair`.
+//! `ordo repair`: shows, repeats, accepts and abandons open repairs.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::exit::{Conflict, NotFound};
 use crate::output::{self, Output};
 use crate::values;
 
-/// Differences that are printed, apart from JSON.
+/// Maximum number of differences between a repair's result and its preview to list in text output.
 const SHOWN_MAX: usize = 100;
-/// Pause between two looks of `--wait`.
+/// Polling interval of `ordo repair show --wait`.
 const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Subcommand)]
@@ -123,7 +123,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 }
                 return output.done(&text, &open);
             }
-            // A closed pipe must not hide the status.
+            // Ignore any print error: a closed pipe counts as success and would hide the exit status.
             let _ = output.done(&lines(&open, scope).join("\n"), &open);
             bail!(Conflict(format!(
                 "a repair is open on {}",
@@ -192,7 +192,8 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     }
 }
 
-/// Says why repairs still hold destinations, after an operator's holds have ended. Older nodes cannot tell.
+/// Prints the open repairs if any of them still holds a destination. Called after `ordo delivery resume`, to explain
+/// why delivery stays stopped. Errors are ignored, because older nodes do not support the query.
 pub async fn note_holds(admin: &Admin, scope: &Scope) {
     if let Ok(open) = OpenRepairs::read(admin, &scope.filter()).await
         && open.interfaces.iter().any(|repair| !repair.held.is_empty())

@@ -1,4 +1,4 @@
-//! `ordo resend`.
+//! `ordo resend`: resends, edits or reprocesses messages.
 
 use std::path::PathBuf;
 
@@ -26,7 +26,7 @@ use crate::output::Output;
 use crate::values;
 use crate::views::overtaken;
 
-/// Most sequences of a range.
+/// Maximum number of sequences in a `FROM THROUGH` range.
 const RANGE_MAX: u64 = 10_000;
 
 #[derive(Debug, clap::Args)]
@@ -108,7 +108,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// True if an edit keeps the payload of the newest version, or some of its items.
+    /// Returns true if the edit reuses the newest version's payload, in whole (no `--payload`) or in part (`--item`).
     fn keeps_payload(&self) -> bool {
         self.payload.is_none() || self.item.is_some()
     }
@@ -160,7 +160,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         let destination = args.destination.first().map_or("default", String::as_str);
         let sequences = (first..=through).take(RANGE_MAX as usize).collect();
         let plain = PlainResend::of(&admin, &interface, sequences, destination).await;
-        // Only a repair sends a finally rejected message. A range leaves such messages out, because it may cover them by accident.
+        // Use the plain resend unless a single, finally rejected message is named, which only a repair can send. A
+        // range leaves such messages out, because it may include them by accident.
         if first != through || plain.left_out.is_none() {
             let request = ResendMessagesRequest {
                 interface,
@@ -208,7 +209,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 }
                 let newest = newest_version(&admin, &interface, first, &repair.destinations);
                 let base = newest.await?.unwrap_or(first);
-                // A file may have been read from the named sequence, so the plan has to say if that is replaced.
+                // An edit that reuses the payload selects the newest version. Otherwise keep the named sequence: the
+                // `--payload` file may be based on that sequence, so the plan must warn if a newer version has replaced
+                // it.
                 if args.keeps_payload() {
                     selected.sequences = vec![base];
                 }
@@ -247,6 +250,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     planned::run(&admin, output, plan, args.dry_run).await
 }
 
+/// Reads the current contents of message `sequence`, and applies `--payload`, `--item` and `--set-header` to them.
 async fn edited(
     admin: &Admin,
     args: &Args,
@@ -300,7 +304,7 @@ async fn edited(
     edit.applied_to(current.payload, current.headers)
 }
 
-/// Resends a range in one call, which nodes of every version have.
+/// Resends a range of sequences with a single `ResendMessages` call, which nodes of every version support.
 async fn range(
     admin: &Admin,
     output: Output,

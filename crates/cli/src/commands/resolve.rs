@@ -1,4 +1,4 @@
-//! `ordo resolve`.
+//! `ordo resolve`: retries, skips or edits a failed message, a held key, or all holds of a problem.
 
 mod bulk;
 mod key;

@@ -1,4 +1,4 @@
-//! `ordo restore`, and what it shares with `ordo cluster recover` and `ordo backup verify`.
+//! `ordo restore`, and the helpers that it shares with `ordo cluster recover` and `ordo backup verify`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ pub struct Target {
     report: Option<PathBuf>,
 }
 
-/// Where a loss report goes.
+/// Prints a loss report, and writes a copy to the `--report` file if one was requested.
 pub struct Publisher {
     output: Output,
     saved: PathBuf,
@@ -102,7 +102,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         restored.await.map_err(failed)
     });
     let report = report.await?;
-    // --from may name a copy, which the old nodes do not read.
+    // `--from` may name a copy of the repository, which the old nodes do not read, so the mark must also go to the
+    // configured repository.
     let configured = match &config.backup {
         Some(backup) if !args.source.is_configured() => {
             Some(Repository::open_for_command(&backup.to, &backup.s3).map_err(Into::into))
@@ -118,8 +119,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 }
 
 impl Target {
-    /// With --supersede, marks the old cluster in the repository that it was restored from, in the configured one, and
-    /// in the new data directory. All are tried, and a failure of any is an error.
+    /// With `--supersede`, marks the old cluster as superseded in the repository that it was restored from (`source`),
+    /// in the configured repository, and in the new data directory. All three are attempted even if one fails, and any
+    /// failure is an error.
     pub async fn mark_old_cluster(
         &self,
         config: &Config,
@@ -134,7 +136,8 @@ impl Target {
         let new = report.cluster_id;
         let mut superseded = BTreeSet::from([old]);
         let mut mark = async |repository: &Repository| -> Result<()> {
-            // A restore has found the old cluster in its source, and the configured repository may be a new one.
+            // After a restore, force the mark: the old cluster is known to exist in the source, and the configured
+            // repository may be new and lack its backups.
             let marked = supersede::mark(repository, old, new, source.is_some()).await?;
             note(&supersede::describe(repository, &marked));
             superseded.extend(marked);
@@ -188,7 +191,7 @@ impl Target {
         config.map_err(|errors| failed(RestoreError::Config(errors)))
     }
 
-    /// The options of a restore or a recovery that the command line determines.
+    /// Builds the options for a restore or recovery from the command line.
     pub fn options(&self, global: &Global, watch: &Watch) -> Options {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let flags = [
@@ -211,7 +214,8 @@ impl Target {
         }
     }
 
-    /// Checks that --report can be written, before any work is done.
+    /// Prepares the output of the loss report. Call this before any work, so that an unwritable `--report` file fails
+    /// early.
     pub fn publisher(&self, global: &Global, config: &Config) -> Result<Publisher> {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let report = self.report.as_deref();
@@ -233,7 +237,8 @@ impl Target {
 }
 
 impl Publisher {
-    /// Writes the report to --report, and prints it: whole for programs, summarized for people.
+    /// Writes the report to the `--report` file, if any, and prints it: in full as JSON, or otherwise as a
+    /// human-readable summary.
     pub fn publish(self, report: &LossReport) -> Result<()> {
         let json = serde_json::to_string_pretty(report)?;
         let copied = self.copy.map_or(Ok(()), |file| file.commit(&json));
@@ -248,14 +253,15 @@ impl Publisher {
     }
 }
 
-/// Runs `work` with a watch that SIGINT and SIGTERM stop. Its progress is drawn if standard error is a terminal.
+/// Runs `work` with a `Watch`, which carries the progress and is stopped by SIGINT or SIGTERM. Draws the progress if
+/// standard error is a terminal.
 pub async fn watched<T>(work: impl AsyncFnOnce(&Watch) -> Result<T>) -> Result<T> {
     let watch = Watch::default();
-    // A task of its own, because loading a state blocks this one.
+    // Draw from a separate task, because loading a state blocks the current task.
     let drawing = tokio::spawn(draw(watch.clone(), Signals::new()?));
     let result = work(&watch).await;
     drawing.abort();
-    // The line is cleared once the task is gone.
+    // Wait for the aborted task to be dropped, which clears the progress line.
     let _ = drawing.await;
     result
 }
@@ -270,7 +276,7 @@ async fn draw(watch: Watch, mut signals: Signals) {
             watch.stop();
         }
         line.set_message(match watch.phase() {
-            // The operator may be answering a question.
+            // Draw nothing yet, because the operator may be answering a confirmation prompt.
             Phase::Preparing => continue,
             Phase::Downloading(bytes) => {
                 let done = views::bytes(bytes.done());
@@ -288,7 +294,7 @@ async fn draw(watch: Watch, mut signals: Signals) {
     }
 }
 
-/// Gives an error its exit status.
+/// Converts a `RestoreError` into the error type that yields the matching exit status.
 pub fn failed(error: RestoreError) -> anyhow::Error {
     match error {
         RestoreError::Config(_)
@@ -305,7 +311,7 @@ pub fn failed(error: RestoreError) -> anyhow::Error {
     }
 }
 
-/// Parses a log index, or a time with its zone: in RFC 3339, or as Ordo prints it.
+/// Parses `--until`: a log index, or a time with a zone, either in RFC 3339 or in the format that Ordo prints.
 fn until(text: &str) -> Result<Until, String> {
     if let Ok(index) = text.parse() {
         return Ok(Until::Index(index));

@@ -1,4 +1,4 @@
-//! `ordo serve`.
+//! `ordo serve`: runs a node.
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -51,7 +51,8 @@ pub struct Args {
 }
 
 impl Args {
-    /// Loads the configuration, which the runtime depends on.
+    /// Loads the node's configuration. This happens before the tokio runtime is built, because the configuration sets
+    /// the number of threads.
     pub fn config(&self) -> Result<Config> {
         let overrides = Overrides {
             node_id: self.node_id,
@@ -90,7 +91,7 @@ pub async fn run(args: Args, config: Config) -> Result<()> {
         () = &mut stop => return Ok(()),
     }
     let shutdown = async move {
-        // `serve` first polls this when the node is serving.
+        // `serve` does not poll this future until the node is serving, so this is the moment to report readiness.
         supervisor::ready();
         stop.await;
         supervisor::stopping();

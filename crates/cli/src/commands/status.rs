@@ -1,4 +1,4 @@
-//! `ordo status`.
+//! `ordo status`: lists the problems that need attention, or acts as a monitoring plugin with `--check`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -32,7 +32,7 @@ pub struct Args {
 pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let prefix = args.prefix.unwrap_or_default();
     let attention = attention::fetch(&global.admin()?, &prefix).await?;
-    // A mistyped prefix would otherwise look healthy.
+    // Fail if the prefix matches no interface. A mistyped prefix would otherwise look healthy.
     if !prefix.is_empty()
         && attention
             .totals
@@ -43,7 +43,7 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     if args.check {
         return Ok(report(&Check::from(&attention)));
     }
-    // A closed pipe must not hide a failure.
+    // Defer any print error: a closed pipe counts as success and would hide an unavailable cluster.
     let printed = Output::new(global.output).done(&attention.text(), &attention);
     if attention.totals.is_none() {
         let cluster = &attention.cluster;
@@ -61,7 +61,8 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     printed.map(|()| ExitCode::SUCCESS)
 }
 
-/// Reports an error of `--check`.
+/// Reports a failure of `ordo status --check` in the monitoring plugin format: CRITICAL if the cluster is unavailable,
+/// and otherwise UNKNOWN.
 pub fn check_failed(error: &Error) -> ExitCode {
     let state = match Exit::of(error) {
         Exit::Unavailable => CheckState::Critical,
@@ -70,7 +71,8 @@ pub fn check_failed(error: &Error) -> ExitCode {
     report(&Check::new(state, &format!("{error:#}")))
 }
 
-/// Reports a command line that cannot be parsed, if it asks for `--check`: the usual status 2 would mean CRITICAL.
+/// Reports a usage error as UNKNOWN if the command line was meant as `ordo status --check`, because a monitoring system
+/// would read the usual exit status 2 as CRITICAL. Returns `None` for any other command line.
 pub fn check_misused(
     error: &clap::Error,
     command: &clap::Command,
@@ -87,14 +89,15 @@ pub fn check_misused(
     })
 }
 
-/// Returns true if a command line that cannot be parsed is one of `ordo status --check`.
+/// Returns true if a command line that failed to parse was meant as `ordo status --check`.
 fn is_check(command: &clap::Command, words: &[OsString]) -> bool {
     let parsed = command
         .clone()
         .ignore_errors(true)
         .try_get_matches_from(words)
         .ok();
-    // Parsing stops at the error, which may come before the command's name.
+    // Parsing stops at the error, which may precede the subcommand. In that case, use the first word that names a
+    // subcommand.
     let first_named = || {
         let mut names = words.iter().skip(1);
         names
@@ -109,7 +112,7 @@ fn is_check(command: &clap::Command, words: &[OsString]) -> bool {
 }
 
 fn report(check: &Check) -> ExitCode {
-    // The exit status is the result, also if nobody reads the line.
+    // Ignore any print error: the exit status carries the result even if nobody reads the output.
     let _ = output::line(&check.line);
     ExitCode::from(check.state as u8)
 }

@@ -1,4 +1,4 @@
-//! `ordo token`.
+//! `ordo token`: creates, lists and revokes access tokens.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -71,7 +71,8 @@ pub struct SecretTarget {
     force: bool,
 }
 
-/// A target that is known to be writable.
+/// Outputs a new token's secret, either to a file that is already known to be writable, or (if `None`) to standard
+/// output.
 pub struct SecretWriter(Option<(PathBuf, StagedFile)>);
 
 #[derive(Serialize)]
@@ -133,13 +134,14 @@ async fn create(admin: &Admin, output: Output, args: Create) -> Result<()> {
     )
 }
 
-/// Draws a secret from a cryptographically secure generator.
+/// Generates a token secret with a cryptographically secure random number generator.
 pub fn new_secret() -> Secret {
     Secret::from_random(rand::random())
 }
 
 impl SecretTarget {
-    /// Creates the file. Call this before the token exists, since its secret is available only once.
+    /// Prepares the `--out` file, if any. Call this before creating the token: the secret is available only once, so an
+    /// unwritable file must fail first.
     pub fn open(self) -> Result<SecretWriter> {
         let Some(path) = self.out else {
             return Ok(SecretWriter(None));
@@ -150,7 +152,8 @@ impl SecretTarget {
 }
 
 impl SecretWriter {
-    /// Stores or prints the secret, and describes the token on standard error.
+    /// Writes the secret to the file or to standard output, and prints the token's identity and expiry to standard
+    /// error.
     pub fn write(
         self,
         output: Output,
@@ -169,7 +172,7 @@ impl SecretWriter {
             Some((_, file)) => file.commit(secret.expose()),
             None => output.done(secret.expose(), &token),
         };
-        // As text, because a closed pipe among the causes would count as success.
+        // Flatten the error to text, because a broken pipe in the cause chain would make the command exit with success.
         written.map_err(|error| {
             anyhow!("{identity} was created, but its secret was not delivered: {error:#}")
         })?;

@@ -1,4 +1,4 @@
-//! `ordo watch`.
+//! `ordo watch`: streams message outcomes as they happen.
 
 use std::pin::pin;
 

@@ -1,4 +1,4 @@
-//! `ordo web`.
+//! `ordo web`: serves the web console and the HTTP API.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -88,7 +88,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     Ok(())
 }
 
-/// Combines the file, this command's flags and the global ones.
+/// Builds the web server's configuration from its file, this command's flags and the global options.
 fn configure(global: &Global, args: &Args) -> Result<Config> {
     let mut config = match &args.config {
         Some(path) => Config::load(path)
@@ -101,7 +101,7 @@ fn configure(global: &Global, args: &Args) -> Result<Config> {
     config.timeout = global.call_timeout();
     let mut global = global.clone();
     if !config.cluster.is_empty() {
-        // With these addresses, a context applies only if it is for this cluster.
+        // Use the file's cluster addresses, so that a stored context applies only if it is for the same cluster.
         global.cluster.clone_from(&config.cluster);
     }
     let connection = global.connection()?;

@@ -1,4 +1,4 @@
-//! `ordo why`.
+//! `ordo why`: explains what an interface is waiting for.
 
 use anyhow::Result;
 

@@ -1,4 +1,4 @@
-//! `ordo work`.
+//! `ordo work`: runs a worker whose stages are an `--exec` program or the built-in examples.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::args::{self, Global};
 use crate::exit::UsageError;
 use crate::{output, values};
 
-/// First pause of a stage for which a program found something unavailable.
+/// How long a stage is initially suspended after the `--exec` program reports an unavailable dependency.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
@@ -72,7 +72,7 @@ pub struct Args {
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let mut signals = Signals::new()?;
-    // A program for each of many messages at once is more than most machines can bear.
+    // `--exec` starts a process for each message, so its default concurrency is low to avoid overloading the machine.
     let concurrency = args
         .concurrency
         .unwrap_or(if args.exec.is_some() { 4 } else { 64 });
@@ -137,7 +137,7 @@ fn with_exec(
     warns_of_filter: bool,
 ) -> WorkerBuilder {
     let exec = Arc::new(exec);
-    // What limits a program's time is its own limit.
+    // Extend leases indefinitely, because `--exec-timeout` already limits the program's run time.
     worker = worker.extend_max(Duration::MAX);
     for name in stages {
         let exec = Arc::clone(&exec);
@@ -185,13 +185,13 @@ async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {
         .run(assignment.payload(), assignment.headers(), &variables)
         .await;
     let verdict = match verdict {
-        // The signal that stops the worker has probably reached the program too.
+        // The signal that is stopping the worker has probably killed the program too, so do not count an attempt.
         Verdict::Retry(reason) | Verdict::Killed(reason) if exec.is_stopping() => {
             Verdict::Unavailable(format!("the worker was stopping: {reason}"))
         }
         verdict => verdict,
     };
-    // These are mistakes in the program or outages, which would otherwise show only in the message's history.
+    // Print mistakes in the program and outages, which would otherwise be visible only in the message's history.
     let problem = match &verdict {
         Verdict::InvalidDefer(reason) | Verdict::Unavailable(reason) => reason,
         Verdict::Done(output)
@@ -210,7 +210,8 @@ async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {
     verdict
 }
 
-/// Formats the state of a deferral for the environment, which takes no zero bytes.
+/// Formats a defer state for an environment variable, which cannot contain NUL bytes. Falls back to hexadecimal if
+/// necessary.
 fn state_text(state: &[u8]) -> String {
     values::text_or_hex(state, |character| character != '\0')
 }

@@ -1,4 +1,4 @@
-//! Backups and the archived log.
+//! Output formats of the `ordo backup` commands.
 
 use ordo_backup::{Claim, Created, Gap, Inventory, Manifest, Mark, Pruned, Span};
 use ordo_client::Uuid;
@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::{bytes, time};
 use crate::escape;
 
-/// A backup.
+/// One backup, as shown by `ordo backup list` and `ordo backup create`.
 #[derive(Serialize)]
 struct BackupRow {
     id: String,
@@ -22,11 +22,11 @@ struct BackupRow {
     node_id: u64,
     files: usize,
     bytes: u64,
-    /// Fingerprints; empty if the backup is not encrypted.
+    /// Fingerprints of the keys for which the backup is encrypted. Empty if it is not encrypted.
     keys: Vec<String>,
 }
 
-/// A backup that was just taken.
+/// The output of `ordo backup create`.
 #[derive(Serialize)]
 pub struct CreatedBackup {
     location: String,
@@ -39,7 +39,7 @@ pub struct CreatedBackup {
     reused_bytes: u64,
 }
 
-/// Everything that a repository has of one cluster.
+/// The output of `ordo backup list`: one cluster's backups, archived log and restores in a repository.
 #[derive(Serialize)]
 pub struct BackupList {
     cluster_id: String,
@@ -50,28 +50,28 @@ pub struct BackupList {
     archive_bytes: u64,
     gaps: Vec<GapRange>,
     restorable: Vec<Range>,
-    /// The cluster from which this one was restored or recovered.
+    /// The cluster from which the listed cluster was restored or recovered.
     restored_from: Option<Restore>,
-    /// The clusters that were restored or recovered from this one, including drills.
+    /// The clusters that were restored or recovered from the listed cluster, including restore drills.
     restored_as: Vec<Restore>,
-    /// Null unless the cluster is marked as superseded.
+    /// The cluster's superseded mark, or `None` (JSON null) if it has none.
     superseded: Option<Superseded>,
 }
 
 #[derive(Serialize)]
 struct Superseded {
-    /// The cluster that supersedes it; null if the mark is unreadable.
+    /// The id of the successor cluster, or `None` (JSON null) if the mark is unreadable.
     cluster_id: Option<Uuid>,
     marked_at_ms: u64,
     #[serde(skip)]
     text: String,
 }
 
-/// A restore, and the cluster at its other end.
+/// A restore or recovery that links the listed cluster with another. `cluster_id` identifies the other cluster.
 #[derive(Serialize)]
 struct Restore {
     cluster_id: String,
-    /// The incarnation that it began.
+    /// The incarnation that the restore started.
     incarnation: u64,
     restored_at_ms: u64,
 }
@@ -94,11 +94,12 @@ struct Range {
 struct GapRange {
     first_index: u64,
     last_index: u64,
-    /// Null if the cluster has not recorded the gap: segments were probably deleted.
+    /// When the cluster recorded this gap in the archive. `None` (JSON null) if it never did, which suggests that
+    /// segments were deleted.
     recorded_at_ms: Option<u64>,
 }
 
-/// The result of a prune.
+/// The output of `ordo backup prune`.
 #[derive(Serialize)]
 pub struct PrunedBackups {
     cluster_id: String,
@@ -111,12 +112,12 @@ pub struct PrunedBackups {
     obsolete: Vec<ObsoleteBackups>,
 }
 
-/// The backups of a superseded cluster or of an earlier history, which a prune leaves alone.
+/// The backups of a superseded cluster or of an earlier history, which an ordinary prune does not delete.
 #[derive(Serialize)]
 pub struct ObsoleteBackups {
     pub cluster_id: Uuid,
     pub history: u64,
-    /// The command that deletes them.
+    /// The command line that deletes these backups.
     pub command: String,
 }
 
@@ -230,7 +231,7 @@ impl BackupList {
         }
     }
 
-    /// Adds the cluster's mark, unless it was removed.
+    /// Records the cluster's superseded mark, unless the mark has been removed.
     pub fn set_mark(&mut self, mark: Option<Mark>) {
         self.superseded = mark.filter(|mark| !mark.is_removed).map(|mark| Superseded {
             cluster_id: mark.successor_id,
@@ -239,7 +240,8 @@ impl BackupList {
         });
     }
 
-    /// Adds what can be restored, from an inventory without the objects that cannot be read.
+    /// Records the unreadable backups and the restorable ranges. Unreadable objects must already be excluded from the
+    /// inventory's readable backups and segments.
     pub fn set_readable(&mut self, inventory: &Inventory) {
         let unreadable = inventory.backups.unreadable.iter();
         let unreadable = unreadable.map(|backup| UnreadableBackup {
@@ -294,7 +296,8 @@ impl BackupList {
     }
 }
 
-/// The recorded gaps that no segment has filled, and the holes in the archive that they do not explain.
+/// Lists the gaps in the log archive: recorded gaps that no segment has since filled, and holes between archived ranges
+/// that no recorded gap covers.
 fn gaps(recorded: &[Gap], archived: &[Span]) -> Vec<GapRange> {
     let is_filled = |gap: &Gap| {
         (archived.iter()).any(|range| range.first <= gap.first && gap.last <= range.last)
@@ -430,7 +433,7 @@ impl PrunedBackups {
     }
 }
 
-/// Formats the result of a verification.
+/// Formats the result of `ordo backup verify` as text.
 pub fn verification(found: &Verification) -> String {
     let replayed = format!(
         "to index {}, at {}",

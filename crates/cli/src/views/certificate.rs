@@ -1,4 +1,4 @@
-//! Certificates in files.
+//! The output format of `ordo cert`.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::time;
 use crate::escape::one_line;
 
-/// One certificate.
+/// The details of one certificate, as `ordo cert` prints them.
 #[derive(Debug, Serialize)]
 pub struct CertificateCard {
     file: String,
@@ -27,7 +27,7 @@ pub struct CertificateCard {
 }
 
 impl CertificateCard {
-    /// Describes a certificate as of `now_ms`.
+    /// Describes a certificate. `now_ms` determines whether it is shown as valid, expired or not yet valid.
     pub fn new(
         certificate: Certificate,
         file: &Path,
@@ -54,7 +54,7 @@ impl CertificateCard {
         }
     }
 
-    /// Adds the reasons for which it may be refused.
+    /// Attaches warnings about why a TLS handshake may refuse the certificate.
     pub fn with_warnings(self, warnings: Vec<String>) -> Self {
         Self { warnings, ..self }
     }

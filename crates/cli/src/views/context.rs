@@ -1,4 +1,4 @@
-//! Stored contexts.
+//! The output format of `ordo context list`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::path;
 
-/// A context without its token, in a list.
+/// A row of `ordo context list`, without the context's token.
 #[derive(Debug, Serialize)]
 pub struct ContextRow {
     name: String,
@@ -19,12 +19,12 @@ pub struct ContextRow {
     key: Option<PathBuf>,
     server_name: Option<String>,
     token_file: Option<PathBuf>,
-    /// True if the token itself is stored.
+    /// True if the context stores a token inline, as opposed to the path of a token file.
     has_token: bool,
 }
 
 impl ContextRow {
-    /// A row for each context.
+    /// Builds one row for each stored context.
     pub fn of(Contexts { current, contexts }: Contexts) -> Vec<Self> {
         let row = |(name, context): (String, Context)| Self {
             current: current.as_ref() == Some(&name),

@@ -1,4 +1,4 @@
-//! Messages refused by a gateway.
+//! The output format of `ordo gateway refusals`.
 
 use ordo_format::Row;
 use ordo_gateway::refusals::Refused;
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::time;
 
-/// A refused message, in a list.
+/// One row of `ordo gateway refusals`: a message that the gateway refused.
 #[derive(Serialize)]
 pub struct RefusalRow {
     at_ms: u64,

@@ -1,4 +1,5 @@
-//! The loss report and the survey, for people. Their JSON forms are those of `ordo_node::restore`.
+//! Human-readable forms of the loss report and of `ordo cluster survey`. Their JSON forms are defined in
+//! `ordo_node::restore`.
 
 use std::path::Path;
 
@@ -8,9 +9,10 @@ use serde::Serialize;
 
 use super::time;
 
-/// Interfaces that a summary shows.
+/// Maximum number of interfaces in the summary of a loss report.
 const INTERFACES_SHOWN_MAX: usize = 20;
-/// Numbered producers that it shows for each.
+/// Maximum number of producers to show, with their last message numbers, for each interface in the summary of a loss
+/// report.
 const PRODUCERS_SHOWN_MAX: usize = 3;
 
 #[derive(Serialize)]
@@ -19,7 +21,7 @@ struct InterfaceRow<'a>(&'a InterfaceLoss);
 #[derive(Serialize)]
 struct NodeRow<'a>(&'a str, Option<&'a StoppedNode>);
 
-/// Summarizes a loss report that is saved in the file `saved`.
+/// Summarizes a loss report as text. `saved` is the path of the file with the full report.
 pub fn loss_report(report: &LossReport, saved: &Path) -> String {
     let done = match report.kind {
         Kind::Restore => "restored",
@@ -70,7 +72,7 @@ pub fn loss_report(report: &LossReport, saved: &Path) -> String {
     sections.join("\n\n")
 }
 
-/// A table of the first interfaces, those that failed an invariant before the others.
+/// Formats a table of at most `INTERFACES_SHOWN_MAX` interfaces. Interfaces with a broken invariant come first.
 fn interfaces(all: &[InterfaceLoss]) -> String {
     let mut rows: Vec<_> = all.iter().map(InterfaceRow).collect();
     rows.sort_by_key(|row| row.0.broken_invariant.is_none());
@@ -119,7 +121,7 @@ impl Row for InterfaceRow<'_> {
     }
 }
 
-/// A table of the surveyed directories, and the one to recover.
+/// Formats a table of the surveyed data directories, followed by advice on which node to recover.
 pub fn survey(survey: &Survey) -> String {
     let rows = survey.directories.iter();
     let rows: Vec<_> = rows
@@ -191,7 +193,7 @@ impl Row for NodeRow<'_> {
     }
 }
 
-/// What the recovery of a node will do, in lines.
+/// Returns lines that tell the operator what recovering `node` will do, and what may be lost.
 pub fn recovery(node: &StoppedNode) -> Vec<String> {
     let last = node.last_index;
     let committed = node.committed_index;

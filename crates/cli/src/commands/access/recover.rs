@@ -1,4 +1,4 @@
-//! `ordo access recover`.
+//! `ordo access recover`: obtains a temporary admin token by placing a request file in a running node's data directory.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -61,7 +61,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     )
 }
 
-/// Waits until the node has removed the request, and withdraws it otherwise.
+/// Waits until the node deletes the request file, which signals that it has processed the request. On a timeout or an
+/// interrupt, withdraws the request by deleting the file, and fails.
 async fn wait(
     request: &Request,
     path: &Path,
@@ -77,12 +78,13 @@ async fn wait(
     };
     match std::fs::remove_file(path) {
         Ok(()) => Err(error),
-        // The node has finished meanwhile.
+        // The node processed the request just before it could be withdrawn.
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error).with_context(|| format!("withdrawing the request {path:?}")),
     }
 }
 
+/// Polls until the request file is gone. Fails if another recovery has overwritten the file.
 async fn removed(request: &Request, path: &Path) -> Result<()> {
     loop {
         let bytes = match std::fs::read(path) {

@@ -1,4 +1,4 @@
-//! `ordo audit export`.
+//! `ordo audit export`: streams audit rows as JSON lines, and can resume from a cursor file.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -18,7 +18,7 @@ use crate::staged_file::StagedFile;
 use crate::views::{AuditCursor, ExportedAuditRow};
 use crate::{escape, input, output};
 
-/// Pause before the cluster is asked for new rows again.
+/// Interval at which `--follow` polls the cluster for new rows.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 const CURSOR_FILE_BYTES_MAX: usize = 64;
 
@@ -59,14 +59,15 @@ pub async fn run(admin: &Admin, args: Args) -> Result<()> {
         return export.await;
     }
     let mut signals = Signals::new()?;
-    // A page and its cursor are written without an await, so a signal never separates them.
+    // There is no await point between writing a page and saving its cursor, so a signal cannot cancel the export
+    // between the two.
     tokio::select! {
         failed = export => failed,
         () = signals.arrived() => Ok(()),
     }
 }
 
-/// Returns true for an outage, and while the client waits for a new token.
+/// Returns true if the error is transient: the cluster is unavailable, or the client is waiting for a renewed token.
 fn is_temporary(error: &anyhow::Error) -> bool {
     let renewable = [Reason::CredentialsExpired, Reason::Unauthenticated];
     match error.downcast_ref() {
@@ -97,7 +98,8 @@ async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> 
             check_continuity(cursor.number, &page)?;
         }
         match write(page.rows, pages.incarnation) {
-            // As text, because a closed pipe would count as success, and a supervisor would not restart the export.
+            // Flatten the I/O error to text. Otherwise a closed pipe would count as success, and a supervisor would not
+            // restart the export.
             Err(error) if args.follow || args.cursor_file.is_some() => {
                 return Err(anyhow!("standard output: {error}"));
             }
@@ -119,7 +121,7 @@ async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> 
     }
 }
 
-/// Reads the cursor file, and makes sure that it can be replaced.
+/// Reads the cursor file, after checking that it can be overwritten later. Returns `None` if the file does not exist.
 fn stored_cursor(path: &Path) -> Result<Option<AuditCursor>> {
     drop(StagedFile::create(path, true)?);
     if !path.exists() {
@@ -139,7 +141,7 @@ fn stored_cursor(path: &Path) -> Result<Option<AuditCursor>> {
     }
 }
 
-/// Fails unless the page continues directly after the cursor.
+/// Fails if the cursor is beyond the last audit row, or if rows between the cursor and this page have expired.
 fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
     if cursor > page.last_number {
         bail!(Conflict(format!(
@@ -147,7 +149,8 @@ fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
             page.last_number
         )));
     }
-    // Rows may also expire while the node reads the page.
+    // Rows may expire while the node reads the page, so check the first row as well as `anchor_number`. In a filtered
+    // page, a gap before the first row proves nothing.
     let first = if page.filtered {
         None
     } else {
@@ -166,7 +169,7 @@ fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
     Ok(())
 }
 
-/// Writes a page to standard output. If that is a file, the page is on disk afterwards.
+/// Writes rows to standard output as JSON lines. If standard output is a regular file, syncs it to disk.
 fn write(rows: Vec<proto::AuditRow>, incarnation: u32) -> io::Result<()> {
     if rows.is_empty() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! `ordo audit verify`.
+//! `ordo audit verify`: checks the audit trail's hash chain, and that every retained sequence is accounted for.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use ordo_wire::units::counted;
 use crate::exit::NotFound;
 use crate::output::{self, Output};
 
-/// Most problems that are printed.
+/// Maximum number of problems to print.
 const PROBLEMS_MAX: usize = 100;
 
 #[derive(Debug, clap::Args)]
@@ -48,7 +48,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
     let mut printed = Ok(());
     if args.verbose || output.is_json() {
         let rows: Vec<_> = accounts.iter().flat_map(Account::rows).collect();
-        // A closed pipe must not hide a problem.
+        // Defer any print error: a closed pipe counts as success and would hide a failed verification.
         printed = output.rows(&rows, "no interfaces");
     }
     let broken = checked.broken.map(|number| {
@@ -70,7 +70,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         }),
         [only] => bail!("{only}"),
         [first, ..] => {
-            // For programs, standard error has one JSON object.
+            // In JSON mode, standard error must contain only the JSON error object, so print no notes.
             let shown = if output.is_json() { 0 } else { PROBLEMS_MAX };
             problems
                 .iter()

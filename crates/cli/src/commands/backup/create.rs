@@ -1,4 +1,4 @@
-//! `ordo backup create`.
+//! `ordo backup create`: streams a snapshot from a node into a backup repository.
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -25,9 +25,9 @@ use crate::exit::Conflict;
 use crate::output::{Output, note};
 use crate::views::CreatedBackup;
 
-/// A node gives up on a caller that reads much slower.
+/// Minimum `--rate`, in bytes per second. A node aborts the transfer if the caller reads much more slowly.
 const RATE_MIN: u64 = 1_024;
-/// Time that an interrupted backup has to delete its files.
+/// Time limit for an interrupted backup to delete the files that it has uploaded.
 const CLEAN_UP_WITHIN: Duration = Duration::from_secs(5);
 
 /// Arguments of `create`.
@@ -60,7 +60,7 @@ pub struct Args {
     s3: S3,
 }
 
-/// A snapshot that a node sends.
+/// A snapshot source that streams the files from a node. Reads fail once `is_interrupted` is set.
 struct RemoteSnapshot<'a> {
     reader: BackupReader,
     is_interrupted: &'a AtomicBool,
@@ -104,7 +104,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     Output::new(global.output).done(&view.text(), &view)
 }
 
-/// Begins another history if a backup has entries that the cluster has not committed. It would otherwise stay the newest.
+/// Returns the directory in which to store a snapshot taken at log index `index`.
+///
+/// If the newest backup contains log entries beyond the end of the cluster's log, the nodes were reverted or cloned,
+/// and this function starts a new history. Otherwise that older backup, with its higher index, would still count as the
+/// newest.
 async fn own_history(
     admin: &Admin,
     directory: ClusterDirectory,
@@ -117,7 +121,7 @@ async fn own_history(
     else {
         return Ok(directory);
     };
-    // That backup may have been taken since this snapshot.
+    // The newest backup may simply have been taken after this snapshot, so compare it with the cluster's current log.
     let status = admin.cluster_status().await?;
     if !status.leader_confirmed || status.last_log_index >= ahead {
         return Ok(directory);
@@ -134,7 +138,8 @@ async fn own_history(
     Ok(directory.with_history(fork.history))
 }
 
-/// Uploads the snapshot. A signal makes its source fail, so that the backup deletes what it has written.
+/// Uploads the snapshot. A termination signal makes the snapshot source fail, so that the writer deletes the partial
+/// backup.
 async fn upload(writer: &Writer, reader: BackupReader, options: &BackupOptions) -> Result<Created> {
     let snapshot = reader.snapshot();
     let info = SnapshotInfo {

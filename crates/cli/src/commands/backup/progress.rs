@@ -1,4 +1,4 @@
-//! A progress bar for a transfer.
+//! A progress bar for the upload or download of a backup.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use ordo_backup::Progress;
 
 const REDRAW_EVERY: Duration = Duration::from_millis(100);
 
-/// Awaits a transfer, and meanwhile draws its progress if standard error is a terminal.
+/// Awaits `work`, and draws a progress bar meanwhile if standard error is a terminal.
 pub async fn show<T>(label: &'static str, progress: &Progress, work: impl Future<Output = T>) -> T {
     let template = "{msg} {wide_bar} {bytes}/{total_bytes}  {bytes_per_sec}  {eta}";
     let bar = ProgressBar::no_length()

@@ -1,4 +1,4 @@
-//! The options that name a backup repository and its keys.
+//! Command-line options that locate a backup repository and its decryption key.
 
 use std::path::PathBuf;
 
@@ -79,14 +79,15 @@ pub struct Key {
 }
 
 impl Source {
-    /// Opens the repository, and finds the cluster in it.
+    /// Opens the repository, and finds the selected cluster's directory in it.
     pub async fn open(&self) -> Result<(Repository, ClusterDirectory)> {
         self.directory
             .find(self.directory.s3.open(&self.from)?)
             .await
     }
 
-    /// The options that select another directory of the same repository, quoted for a shell.
+    /// Formats the shell-quoted command-line options that select `other`, another cluster directory in the same
+    /// repository.
     pub fn options_for(&self, other: &ClusterDirectory) -> String {
         let s3 = &self.directory.s3;
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
@@ -110,12 +111,13 @@ impl Source {
 }
 
 impl ConfiguredSource {
-    /// Returns true if the location is that of the node's configuration.
+    /// Returns true if `--from` was omitted, so that the location comes from the node's configuration.
     pub const fn is_configured(&self) -> bool {
         self.from.is_none()
     }
 
-    /// Opens the repository, and finds the cluster in it. With --from, nothing of `configured` is used.
+    /// Opens the repository, and finds the selected cluster's directory in it. If `--from` is given, `configured` is
+    /// ignored entirely.
     pub async fn open(
         &self,
         configured: Option<&BackupConfig>,
@@ -147,7 +149,8 @@ impl Directory {
 }
 
 impl S3 {
-    /// Opens a location. It is parsed here because the argument parser would repeat a URL with a password.
+    /// Opens the repository at `location`. The location is parsed here and not by clap, whose error message would echo
+    /// a URL that may contain a password.
     pub fn open(&self, location: &str) -> Result<Repository> {
         let settings = self.over(S3Settings::default());
         Ok(Repository::open_for_command(
@@ -156,7 +159,7 @@ impl S3 {
         )?)
     }
 
-    /// Opens `from`, or else the repository of a node's configuration.
+    /// Opens the repository at `from` if given, and otherwise the repository in the node's configuration.
     pub fn open_either(
         &self,
         from: Option<&str>,
@@ -172,7 +175,7 @@ impl S3 {
         }
     }
 
-    /// Replaces those of the defaults for which an option is given.
+    /// Returns `defaults`, overridden by the `--s3-*` options that were given.
     fn over(&self, defaults: S3Settings) -> S3Settings {
         S3Settings {
             endpoint: self.s3_endpoint.clone().or(defaults.endpoint),
@@ -185,14 +188,15 @@ impl S3 {
 }
 
 impl Key {
-    /// Reads the identity file, if there is one.
+    /// Reads the private keys from `--identity-file`. Returns an empty set if the option was not given.
     pub fn identities(&self) -> Result<Identities> {
         let identities = self.identity_file.as_deref().map(Identities::read);
         Ok(identities.transpose()?.unwrap_or_default())
     }
 }
 
-/// The exit status for the first error of a repository among the causes, if it determines one.
+/// Maps the first backup repository error in the cause chain to an exit status. Returns `None` if there is no such
+/// error, or if its cause should decide.
 pub fn exit_of(error: &anyhow::Error) -> Option<Exit> {
     let cause = error
         .chain()
@@ -211,7 +215,7 @@ pub fn exit_of(error: &anyhow::Error) -> Option<Exit> {
         | Error::NewerFormat { .. }
         | Error::Segment { .. }
         | Error::Gap { .. } => Exit::Failure,
-        // The node's answer decides.
+        // Reading the snapshot from the node failed, so the node's error determines the exit status.
         Error::Source { .. } => return None,
     })
 }

@@ -1,4 +1,5 @@
-//! `ordo backup supersede`, and the last step of a restore or recovery with `--supersede`.
+//! `ordo backup supersede`: marks a cluster as superseded in the backup repository. A restore or recovery with
+//! `--supersede` also uses this module as its last step.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::commands::restore::failed;
 use crate::exit::NotFound;
 use crate::output::Output;
 
-/// Time that a repository has to take a mark.
+/// Timeout for writing the superseded mark to the repository.
 const MARK_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
@@ -85,7 +86,8 @@ pub async fn run(output: Output, args: Args) -> Result<()> {
     output.done(&text, &object)
 }
 
-/// Marks `old` as superseded by `new`, and returns the marked clusters. Without `force`, the repository must know `old`.
+/// Marks cluster `old` as superseded by `new`, and returns the ids of all clusters that were marked. Unless `force` is
+/// set, fails if the repository has no backups of `old`.
 pub async fn mark(repository: &Repository, old: Uuid, new: Uuid, force: bool) -> Result<Vec<Uuid>> {
     let marking = async {
         if !force {
@@ -101,7 +103,7 @@ pub async fn mark(repository: &Repository, old: Uuid, new: Uuid, force: bool) ->
     })?
 }
 
-/// Says what [`mark`] has done.
+/// Formats the result of [`mark`] as a sentence.
 pub fn describe(repository: &Repository, marked: &[Uuid]) -> String {
     let clusters: Vec<_> = marked.iter().map(|id| format!("cluster {id}")).collect();
     format!(

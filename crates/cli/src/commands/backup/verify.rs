@@ -1,4 +1,4 @@
-//! `ordo backup verify`.
+//! `ordo backup verify`: restores a backup into a temporary directory and checks the result.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -38,7 +38,7 @@ pub async fn run(output: Output, args: Args) -> Result<()> {
     }
     let reader = directory.reader(identities);
     let parent = args.work_dir.unwrap_or_else(std::env::temp_dir);
-    // Signals are caught from before the directory exists, so that none leaves it behind.
+    // Install the signal handlers before creating the temporary directory, so that a signal cannot leave it behind.
     let found = watched(async |watch| {
         let scratch = scratch_in(&parent)?;
         let path = scratch.path().to_owned();

@@ -1,26 +1,26 @@
-//! The names and hosts that certificates may have.
+//! Validation of the names and hosts in certificates.
 
 use ordo_tls::issue::Subject;
 use ordo_tls::{NODE_NAME_DEFAULT, node_name};
 
 use crate::escape;
 
-/// Name of the CA's files.
+/// File name stem of the CA's certificate and key.
 pub const CA: &str = "ca";
-/// Name of a node's files.
+/// Pattern for the file name stem of a node's certificate and key.
 const NODE_STEM: &str = "node-{id}";
 
-/// A certificate to be signed.
+/// A leaf certificate that is yet to be signed.
 #[derive(Clone, Debug)]
 pub struct Leaf {
-    /// Name of its files, without the extension.
+    /// File name of the certificate and its key, without the extension.
     pub stem: String,
     pub subject: Subject,
 }
 
 impl Leaf {
     pub fn node(node_id: u64, hosts: &[impl AsRef<str>]) -> Result<Self, String> {
-        // The subject gets the node's own name in any case.
+        // `Subject::node` always adds the node's own name, so drop that name from the given hosts.
         let own = node_name(NODE_NAME_DEFAULT, node_id);
         let others = hosts.iter().map(AsRef::as_ref);
         let others: Vec<&str> = others
@@ -60,7 +60,7 @@ pub fn node_with_hosts(text: &str) -> Result<Leaf, String> {
     }
 }
 
-/// Parses the name of a client or a server.
+/// Validates the name of a client or server certificate, which is also used for its file names.
 pub fn name(text: &str) -> Result<String, String> {
     let problem = if text.is_empty() || text.trim() != text || text.starts_with('.') {
         "it is empty, begins with a dot, or begins or ends with white space"
@@ -76,6 +76,7 @@ pub fn name(text: &str) -> Result<String, String> {
     Err(problem.to_owned())
 }
 
+/// Refuses a host that has the form of a node's name, because the certificate could then impersonate that node.
 fn not_a_node(host: &str) -> Result<(), String> {
     if is_numbered(NODE_NAME_DEFAULT, host.trim_end_matches('.')) {
         Err(format!(
@@ -86,7 +87,8 @@ fn not_a_node(host: &str) -> Result<(), String> {
     }
 }
 
-/// Returns true if `text` is `pattern` with digits for its final `{id}`, ignoring case.
+/// Returns true if `text` matches `pattern`, ignoring case, with digits in place of the trailing `{id}`. For example,
+/// `Node-3` matches `node-{id}`.
 fn is_numbered(pattern: &str, text: &str) -> bool {
     let stem = text.trim_end_matches(|c: char| c.is_ascii_digit());
     stem.len() < text.len() && stem.eq_ignore_ascii_case(pattern.trim_end_matches("{id}"))

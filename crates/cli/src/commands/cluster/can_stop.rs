@@ -1,4 +1,4 @@
-//! `ordo cluster can-stop`.
+//! `ordo cluster can-stop`: checks whether the cluster keeps working if a given node stops now.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn report(result: &CanStop, output: Output) -> Result<()> {
         StopVerdict::Hidden => refused(Failure::new(Reason::PermissionDenied, text)).into(),
     };
     if output.is_json() {
-        // A closed pipe must not hide the refusal.
+        // Ignore any print error: a closed pipe counts as success and would hide the negative verdict.
         let _ = output.json_line(result);
     }
     Err(error)

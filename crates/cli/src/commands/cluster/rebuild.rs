@@ -1,4 +1,4 @@
-//! `ordo cluster rebuild`.
+//! `ordo cluster rebuild`: replaces a node's data with a copy from the leader.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use super::{Waiting, of_version_0_1};
 use crate::exit::{Exit, Unavailable};
 use crate::output::Output;
 
-/// Time that a rebuild may take, unless --timeout is longer: the node receives the whole state.
+/// Time limit for a whole rebuild, unless `--timeout` is longer. The node has to receive the entire state.
 const REBUILT_WITHIN: Duration = Duration::from_secs(3_600);
-/// Time for which the node may be unreachable while it deletes its data, unless --timeout is longer.
+/// How long the node may be unreachable while deleting its data and restarting, unless `--timeout` is longer.
 const RESTARTED_WITHIN: Duration = Duration::from_secs(120);
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +56,8 @@ error
     )
 }
 
-/// Calls the leader until the rebuild is done, and says what it waits for. Returns true if the node votes.
+/// Polls the leader until the rebuild is done, and prints each new reason for waiting. Returns true if the rebuilt node
+/// is a voter.
 async fn complete(
     admin: &Admin,
     request: &mut RebuildNodeRequest,

@@ -1,4 +1,4 @@
-//! `ordo cluster recover`.
+//! `ordo cluster recover`: turns a stopped node into a new one-node cluster after a permanent loss of quorum.
 
 use std::io::{self, IsTerminal};
 
@@ -122,7 +122,8 @@ async fn confirm(others: &[u64], watch: &Watch) -> Result<()> {
     }
     eprint!("Are {nodes} stopped for good? Type \"yes\" to recover: ");
     let (answered, answer) = oneshot::channel();
-    // Not one of the runtime's threads: after a signal the process must end without waiting for a line.
+    // Read on a plain thread. Runtime shutdown waits for blocking tasks, but after a signal the process must exit
+    // without waiting for input.
     std::thread::spawn(move || answered.send(io::stdin().lines().next()));
     match watch.until_stopped(answer).await.map_err(failed)? {
         Ok(Some(Ok(line))) if line.trim().eq_ignore_ascii_case("yes") => Ok(()),

@@ -1,4 +1,4 @@
-//! `ordo cluster survey`.
+//! `ordo cluster survey`: compares the data directories of stopped nodes to find the most advanced node.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! The backup settings of a configuration. They name files, and never have credentials.
+//! The backup section of the output of `ordo config check`, which contains file paths but never credentials.
 
 use std::path::PathBuf;
 
@@ -16,13 +16,13 @@ pub struct BackupSettings {
     archive_bytes: u64,
     unarchived_bytes: u64,
     rate_bytes: u64,
-    /// The fingerprints of the keys.
+    /// Fingerprints of the public keys for which backups are encrypted.
     recipients: Vec<String>,
     recipients_file: Option<PathBuf>,
     unencrypted: bool,
     keep: Option<u32>,
     keep_for_ms: Option<u64>,
-    /// `None` for a directory.
+    /// The S3 settings, or `None` if backups go to a directory.
     s3: Option<S3>,
 }
 
@@ -37,7 +37,7 @@ struct S3 {
 
 impl From<BackupConfig> for BackupSettings {
     fn from(config: BackupConfig) -> Self {
-        // The keys were read a moment ago, when the files were checked.
+        // The error can be ignored, because `check_files` has just read these keys successfully.
         let recipients = config.load_recipients().unwrap_or_default();
         let is_bucket = matches!(config.to, ordo_backup::Location::S3 { .. });
         Self {

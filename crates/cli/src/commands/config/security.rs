@@ -1,4 +1,4 @@
-//! The TLS and access settings of a configuration. They name files, and never have their contents.
+//! The TLS and access sections of the output of `ordo config check`. They contain file paths, but never file contents.
 
 use std::path::PathBuf;
 
@@ -173,7 +173,7 @@ impl AccessSettings {
     }
 }
 
-/// Formats a mode, followed by the values that are set.
+/// Formats `mode`, followed by `, NAME VALUE` for each value that is not empty.
 fn listed(mode: &str, values: &[(&str, String)]) -> String {
     let set = values.iter().filter(|(_, value)| !value.is_empty());
     set.fold(mode.to_owned(), |text, (name, value)| {

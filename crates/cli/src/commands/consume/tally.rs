@@ -1,4 +1,5 @@
-//! Counts what became of the messages that a program did not accept.
+//! Tracks the messages that the `--exec` program failed or rejected, for the final note and the exit status of
+//! `ordo consume`.
 
 use anyhow::{Result, ensure};
 use ordo_client::proto::Interface;
@@ -13,11 +14,13 @@ pub(super) struct Tally {
     has_acknowledged: bool,
     has_used_up_attempts: bool,
     dead_letters: u64,
-    /// The last message, if it has failed for good. It is a dead letter once the destination has gone on behind it.
+    /// Sequence of the latest message, if that message was rejected or failed on the last attempt. The message is
+    /// counted as a dead letter once the destination's checkpoint passes this sequence.
     failed: Option<u64>,
-    /// That was its last attempt, unless the circuit breaker has excused it.
+    /// True if the message in `failed_sequence` failed on its last allowed attempt. The circuit breaker may still
+    /// excuse that attempt.
     was_last_attempt: bool,
-    /// The destination's setting, as it was last read.
+    /// The destination's `max_attempts` setting, as last fetched from the cluster.
     max_attempts: u32,
 }
 
@@ -46,12 +49,14 @@ impl Tally {
         }
     }
 
-    /// Reports the dead letters, and fails if the program seems to fail for every message.
+    /// Prints how many dead letters this run left. Fails if the program used up some message's attempts and accepted no
+    /// message, which suggests that the program is broken.
     pub(super) async fn finish(mut self, waiter: &Waiter) -> Result<()> {
         if self.failed.is_some() {
             let states = read(waiter).await.destinations;
             let own = states.iter().find(|state| state.name == waiter.destination);
-            // A destination that is held keeps the count.
+            // A held destination has not passed the message, but its attempt count shows whether the attempts were used
+            // up.
             self.has_used_up_attempts |= self.was_last_attempt
                 && own.is_some_and(|state| state.attempts >= self.max_attempts);
             self.pass(own.map_or(u64::MAX, |state| state.checkpoint));
@@ -69,6 +74,7 @@ impl Tally {
         Ok(())
     }
 
+    /// Counts the failed message as a dead letter if `checkpoint` has passed it, and then forgets the message.
     fn pass(&mut self, checkpoint: u64) {
         if self
             .failed
@@ -82,7 +88,7 @@ impl Tally {
     }
 }
 
-/// Without a response it is empty, and the tally assumes the worse outcome.
+/// Fetches the interface. If the call fails, returns an empty default, for which the tally assumes the worse outcome.
 async fn read(waiter: &Waiter) -> Interface {
     waiter
         .admin

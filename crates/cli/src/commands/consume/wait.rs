@@ -1,4 +1,4 @@
-//! Waiting for a delivery, and saying why none can come.
+//! Waits for the next delivery of `ordo consume`, and tells the user why none arrives.
 
 use std::time::Duration;
 
@@ -13,30 +13,32 @@ use crate::exit::Unavailable;
 use crate::output;
 use crate::views::is_of_key;
 
-/// Silence after which its cause is looked for.
+/// How long to wait for a delivery before finding out and printing why none arrives.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Time between two questions to the cluster about holds.
+/// Interval at which the cluster is polled for holds while no delivery arrives.
 const ASK_EVERY: Duration = Duration::from_secs(10);
-/// Time between two looks at the state of the grant.
+/// Interval at which the state of the grant is checked while no delivery arrives.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Waits for deliveries of one destination.
+/// Waits for one destination's deliveries, enforces `--idle`, and prints the reason for a long wait.
 pub struct Waiter {
     pub admin: Admin,
     pub interface: String,
     pub destination: String,
-    /// Silence under a grant after which the command ends.
+    /// The `--idle` timeout: the command ends if it holds the grant and receives nothing for this long.
     pub idle: Option<Duration>,
-    /// With `idle`: the least time for which a grant is waited for.
+    /// Minimum time to wait for the grant before failing. Applies only if `idle` is set.
     pub grant_timeout: Duration,
-    /// The last cause that was printed.
+    /// The most recently printed reason for waiting, kept so that it is not printed again.
     pub printed: Option<String>,
-    /// False once that was denied, so that the audit trail does not fill with denials.
+    /// Whether to call `ListHeld`. Cleared once that call is denied, so that polling does not fill the audit trail with
+    /// denials.
     pub may_list_held: bool,
 }
 
 impl Waiter {
-    /// Returns the next delivery, or `None` if the command is to end. Each cause of a wait is printed once.
+    /// Returns the next delivery, or `None` if the subscription has ended or the `--idle` timeout has expired. Prints
+    /// the reason for waiting whenever it changes.
     pub async fn next(&mut self, subscription: &mut Subscription) -> Result<Option<Delivery>> {
         let began = Instant::now();
         let mut idle_since = began;
@@ -61,7 +63,7 @@ impl Waiter {
                     continue;
                 }
             };
-            // Silence without the grant does not show that there are no messages.
+            // Time without the grant does not count as idle, because messages may be waiting.
             idle_since = Instant::now();
             let limit = self.idle.map(|idle| idle.max(self.grant_timeout));
             if limit.is_some_and(|limit| began.elapsed() >= limit) {
@@ -76,7 +78,7 @@ impl Waiter {
         }
     }
 
-    /// Resolves only if a first call fails because the handshake is refused.
+    /// Makes one probe call, and resolves to its error if the TLS handshake is refused. Otherwise never resolves.
     pub fn refused_handshake(&self) -> impl Future<Output = CallError> + use<> {
         let admin = self.admin.clone();
         let interface = self.interface.clone();
@@ -117,7 +119,8 @@ impl Waiter {
         ))
     }
 
-    /// Describes a hold that keeps messages from this destination. A failed question is not the command's failure.
+    /// Describes a hold that blocks delivery to this destination, if there is one. Errors are ignored, because the
+    /// description is only informative.
     async fn hold(&mut self) -> Option<String> {
         if let Some(text) = self.operator_hold().await {
             return Some(text);

@@ -1,4 +1,5 @@
-//! `ordo delivery received --ahead`.
+//! `ordo delivery received --ahead`: after a restore, records for each receiver that is ahead of the cluster which
+//! messages it already has.
 
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::StreamExt;
@@ -14,19 +15,21 @@ use crate::exit::{Conflict, NotFound};
 use crate::output::Output;
 use crate::views::{Selection, instance};
 
-/// Calls in flight. The leader commits concurrent changes together.
+/// Maximum number of calls in flight. The leader batches concurrent changes into one commit.
 const CALLS_MAX: usize = 256;
 
-/// Numbers of receivers. `ahead` is the sum of the other three.
+/// The result of `ordo delivery received --ahead`, as counts of receivers. `ahead` is the sum of `marked`, `unrelated`
+/// and `unfinished`.
 #[derive(Debug, Default, Serialize)]
 struct Counts {
     dry_run: bool,
     plan_id: String,
     ahead: u64,
     marked: u64,
-    /// Left alone, because their positions may be from another history.
+    /// Receivers that were skipped because their position may be from another history (another restore, a revert or a
+    /// clone).
     unrelated: u64,
-    /// Not known to be marked, because a call failed.
+    /// Receivers that may not have been marked, because a call failed.
     unfinished: u64,
 }
 
@@ -79,7 +82,7 @@ pub async fn run(
     result
 }
 
-/// Lists the holds of the interfaces. Fails if the selection matches none.
+/// Lists the holds on the selected interfaces. Fails if the name or prefix matches no interface.
 async fn held_in(admin: &Admin, selection: Selection<'_>) -> Result<Vec<Held>> {
     match selection {
         Selection::Name(name) => {
@@ -101,7 +104,9 @@ async fn held_in(admin: &Admin, selection: Selection<'_>) -> Result<Vec<Held>> {
     }
 }
 
-/// Marks each receiver that is ahead, and fails if any remains. After a failed call it only awaits those in flight.
+/// Calls `mark` for each receiver that is ahead, except those whose position is from another history. The result is an
+/// error if any receiver remains unmarked. After the first failed call, no new call starts, but the calls in flight are
+/// awaited.
 async fn mark_all(
     held: &[Held],
     mark: impl AsyncFn(&Held, u64) -> Result<()>,

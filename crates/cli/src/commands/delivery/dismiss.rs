@@ -1,4 +1,4 @@
-//! `ordo delivery dismiss`.
+//! `ordo delivery dismiss`: dismisses late rejections and overdue application replies.
 
 use anyhow::Result;
 use futures_util::{StreamExt, TryStreamExt, stream};

@@ -1,4 +1,4 @@
-//! `ordo delivery hold`.
+//! `ordo delivery hold`: places operator holds on destinations.
 
 use anyhow::Result;
 use clap::ArgGroup;

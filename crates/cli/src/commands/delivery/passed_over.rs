@@ -1,7 +1,8 @@
-//! The messages from after a restore that `ordo delivery received` keeps from a receiver.
+//! Finds the messages that were accepted after a restore and that `ordo delivery received` would mark as delivered
+//! without sending them.
 //!
-//! Ordo cannot tell a lost message that was resent from a new one. With several senders, one's new messages may come
-//! before the other's resent ones, so an operator has to look at them.
+//! Ordo cannot distinguish a resend of a lost message from a new message. With several senders, one sender's new
+//! messages may precede another's resends, so an operator has to review these messages.
 
 use anyhow::Result;
 use ordo_client::Admin;
@@ -11,7 +12,7 @@ use super::received::CONTROL_ID;
 use crate::commands::message::found;
 use crate::views::Message;
 
-/// Most messages that are named.
+/// Maximum number of skipped messages to list individually.
 const NAMED_MAX: u32 = 100;
 
 #[derive(Default)]
@@ -21,7 +22,9 @@ pub struct PassedOver {
 }
 
 impl PassedOver {
-    /// Finds those up to `through`, and that one too unless the receiver's staff have named it.
+    /// Finds the messages after `checkpoint`, up to `through`, that were accepted after the restore. If `is_named`, the
+    /// operator identified message `through` by control id, so the receiver is known to have that message, which is
+    /// therefore excluded.
     pub async fn find(
         admin: &Admin,
         interface: &Interface,
@@ -31,7 +34,8 @@ impl PassedOver {
     ) -> Result<Self> {
         let after_sequence = match interface.branches.last() {
             Some(branch) => branch.last_sequence.max(checkpoint),
-            // The copy of a held template has only messages from after the restore.
+            // An interface that inherited a restore hold from a template was created after the restore, so every
+            // message is newer than the restore.
             None if interface.delivery_held => checkpoint,
             None => return Ok(Self::default()),
         };
@@ -51,7 +55,7 @@ impl PassedOver {
         Ok(Self { count, first })
     }
 
-    /// Those of the first messages.
+    /// Returns the sequences of the listed messages, which are at most the first `NAMED_MAX`.
     pub fn sequences(&self) -> Vec<u64> {
         self.first.iter().map(|message| message.sequence).collect()
     }
@@ -73,7 +77,8 @@ impl PassedOver {
     }
 }
 
-/// A caller without the role `reader` gets no headers.
+/// Formats a message's sequence and HL7 control id. The id is omitted if the header is missing, as for a caller without
+/// the role `reader`.
 fn name_of(message: &Message) -> String {
     match message.headers.get(CONTROL_ID) {
         Some(control_id) => format!("#{} ({control_id:?})", message.sequence),

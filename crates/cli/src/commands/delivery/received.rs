@@ -1,4 +1,5 @@
-//! `ordo delivery received`.
+//! `ordo delivery received`: records that a receiver already has all messages up to a sequence, so that they are not
+//! sent.
 
 use anyhow::{Error, Result, bail};
 use clap::ArgGroup;
@@ -18,9 +19,9 @@ use crate::exit::{Conflict, NotFound, UsageError};
 use crate::output::{Output, note};
 use crate::views::Selection;
 
-/// The header in which a gateway stores the control id.
+/// The message header in which a gateway stores the HL7 control id.
 pub(super) const CONTROL_ID: &str = "MSH-10";
-/// Most sequences that the error about an ambiguous control id lists.
+/// Maximum number of sequences to list in the error for an ambiguous control id.
 const LISTED_MAX: u32 = 10;
 
 #[derive(Debug, clap::Args)]
@@ -137,7 +138,8 @@ fn sentence(interface: &str, state: &DestinationState) -> String {
     )
 }
 
-/// Finds the message with a control id. Errors do not repeat the id, which is content.
+/// Returns the sequence of the single message with this HL7 control id. Error messages omit the id, because it counts
+/// as message contents.
 async fn sequence_of(admin: &Admin, interface: &str, control_id: String) -> Result<u64> {
     let request = FindMessagesRequest {
         interface: interface.to_owned(),

@@ -1,4 +1,4 @@
-//! `ordo delivery resume`.
+//! `ordo delivery resume`: ends the holds and suspensions of destinations.
 
 use anyhow::{Result, bail};
 use clap::ArgGroup;
@@ -175,10 +175,11 @@ async fn resume(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
     report_failures(output, outcome.error, failures, &format!("resume {left}")).and(printed)
 }
 
-/// Ends the operator holds of one interface, or else the suspension or hold of one of its destinations.
+/// Resumes delivery on one interface. Ends its operator holds if there are any, and otherwise the suspension or hold of
+/// one destination. If a destination has both kinds of hold, an option must say which to end.
 async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args) -> Result<()> {
     let destination = args.destination.as_deref().unwrap_or("default");
-    // A turn belongs to one destination.
+    // A turn belongs to one destination, so `--turn` without `--destination` means the default destination.
     let is_for_all = args.destination.is_none() && args.turn.is_none();
     let states = admin.get_interface(interface).await?.destinations;
     let is_held = |name: &str| {
@@ -227,7 +228,8 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
     )
 }
 
-/// Ends the operator hold of a destination, or of all if its name is empty, and says what else stops them.
+/// Ends the operator holds on `destination`, or on all destinations if it is empty, and prints whatever else still
+/// blocks their delivery.
 async fn end_holds(
     admin: &Admin,
     output: Output,
@@ -254,7 +256,8 @@ async fn end_holds(
         .map(|hold| (hold.destination, hold.reason))
         .collect();
     if holds.is_empty() {
-        // Nodes before version 0.4 name only the destinations.
+        // Nodes before version 0.4 return only the destination names, so take the holds' reasons from the state read
+        // before the call.
         for state in before
             .iter()
             .filter(|state| answer.destinations.contains(&state.name))

@@ -1,4 +1,4 @@
-//! `ordo dlq` for many interfaces: the summary, the list, and redrives and discards.
+//! The `ordo dlq` operations that can span many interfaces: summary, list, redrive and discard.
 
 use anyhow::{Result, bail};
 use indicatif::ProgressBar;
@@ -15,11 +15,12 @@ use crate::escape;
 use crate::exit::Conflict;
 use crate::output::{self, Output};
 
-/// Most interfaces that a table of results shows, and most errors that are printed.
+/// Maximum number of interfaces in a result table, and of errors to print.
 const SHOWN_MAX: usize = 20;
-/// Rows of a table of dead letters without `--limit`. A table is built in memory, whereas JSON is printed as it arrives.
+/// Default row limit for a table of dead letters. A table is built in memory, whereas JSON is streamed and has no
+/// default limit.
 const TABLE_ROWS: usize = 1_000;
-/// Most calls that count the exact reasons of a summary.
+/// Maximum number of extra calls that a summary makes to count the exact reasons within its groups.
 const CALLS_FOR_REASONS: usize = 10;
 
 pub async fn summary(admin: &Admin, output: Output, selection: Selection) -> Result<()> {
@@ -74,7 +75,7 @@ pub async fn list(
     let mut found = 0;
     loop {
         let remaining = limit - found;
-        // One more shows whether the list is cut off.
+        // Request one extra row to detect whether the list is truncated.
         let wanted = remaining
             .saturating_add(1)
             .min(super::LISTED_AT_ONCE as usize);
@@ -110,10 +111,10 @@ pub async fn list(
     }
 }
 
-/// Prints a JSON array element by element.
+/// Streams a JSON array to standard output, one element at a time.
 #[derive(Default)]
 struct JsonArray {
-    /// The element that is not printed yet, because a comma may follow it.
+    /// The latest element, held back until it is known whether a comma must follow.
     last: Option<String>,
 }
 
@@ -154,7 +155,7 @@ pub async fn change(
         bar.finish_and_clear();
         outcome
     };
-    // A closed pipe must not hide a failure.
+    // Defer any print error: a closed pipe counts as success and would hide a failure.
     let printed = output.done(&report(&plan.summary, &outcome), &outcome);
     for warning in &outcome.warnings {
         output::note(&format!("warning: {warning}"));
@@ -181,7 +182,7 @@ pub async fn change(
     printed
 }
 
-/// Fails if a change has left out dead letters because their key is held.
+/// Fails if a redrive or discard left out any dead letters because their key is held.
 pub fn require_no_held_key(left_out: u64) -> Result<()> {
     if left_out > 0 {
         bail!(Conflict(format!(

@@ -1,4 +1,4 @@
-//! `ordo dlq discard`.
+//! `ordo dlq discard`: discards one dead letter, or all that match a filter.
 
 use anyhow::{Context, Result};
 use ordo_client::Admin;

@@ -1,4 +1,4 @@
-//! `ordo dlq export`.
+//! `ordo dlq export`: prints dead letters with their payloads and history as JSON lines.
 
 use anyhow::Result;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -10,7 +10,7 @@ use crate::commands::{needs_reader, require_interfaces};
 use crate::output::Output;
 use crate::views::{DeadLetter, DeadLetterRow};
 
-/// Dead letters fetched at once for an export.
+/// Maximum number of dead letters that an export fetches concurrently.
 const FETCHED_AT_ONCE: usize = 8;
 
 pub async fn run(admin: &Admin, output: Output, export: Export) -> Result<()> {

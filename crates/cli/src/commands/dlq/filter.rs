@@ -1,4 +1,4 @@
-//! Which dead letters a command is about.
+//! Command-line options that select dead letters, and the calls that fetch the selection.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ pub struct Interfaces {
 }
 
 impl Interfaces {
-    /// Their dead letters that fit a filter.
+    /// Combines these interfaces with `filter` into a selection of dead letters.
     pub fn with(self, filter: DeadLetterFilter) -> dead_letters::Selection {
         dead_letters::Selection {
             prefix: self.prefix.unwrap_or_default(),
@@ -116,7 +116,8 @@ impl From<Cause> for DeadLetterCause {
 }
 
 impl Filter {
-    /// Names an option whose value is blank, usually because a shell variable is not set. It would match everything.
+    /// Returns the name of a filter option whose value is blank, usually because of an unset shell variable. A blank
+    /// value would match every dead letter.
     pub fn blank_option(&self) -> Option<&'static str> {
         let options = [
             ("--stage", &self.stage),
@@ -128,7 +129,8 @@ impl Filter {
             .find_map(|(option, value)| value.as_ref()?.trim().is_empty().then_some(option))
     }
 
-    /// The filter for a node, by this machine's clock.
+    /// Converts the options to the wire filter. Relative times such as `--older-than` are resolved with this machine's
+    /// clock.
     pub fn to_proto(&self) -> DeadLetterFilter {
         self.at(now())
     }
@@ -154,7 +156,7 @@ impl Filter {
     }
 }
 
-/// Options that select many dead letters.
+/// The clap ids of the options that select many dead letters, and therefore conflict with a single sequence.
 pub const OF_MANY: [&str; 11] = [
     "stage",
     "cause",
@@ -208,7 +210,8 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// The calls of the command. Those about one interface are tied to one instance of it.
+    /// Returns the admin client for the command. If the selection names one interface, the client is pinned to one
+    /// instance of that interface. Fails if `--instance` or `--plan-id` does not suit the selection.
     pub async fn admin(&self, admin: &Admin, dry_run: bool) -> Result<Admin> {
         let Some(interface) = &self.interface else {
             return self.expected.forbid().map(|()| admin.clone());
@@ -217,7 +220,8 @@ impl Selection {
         self.expected.pin(admin, interface, dry_run).await
     }
 
-    /// Asks for a filter, or for --all, where no sequence is given.
+    /// Fails unless a sequence, a filter, a set of interfaces or `--all` is given. Without a sequence, also refuses
+    /// blank filter values.
     pub fn check(&self) -> Result<(), UsageError> {
         if let (None, Some(option)) = (self.sequence, self.filter.blank_option()) {
             return Err(UsageError(format!(
@@ -235,8 +239,9 @@ impl Selection {
         }
     }
 
-    /// Asks for `--yes` where an unset shell variable in place of an interface's name would look the same. A group is
-    /// exempt, because its id names dead letters that someone has looked at.
+    /// Requires confirmation for `--all` without an interface name, because an unset shell variable in place of the
+    /// name produces the same command line. `--group` is exempt, because its id refers to dead letters that an operator
+    /// has already inspected.
     pub fn check_confirmed(&self, is_confirmed: bool) -> Result<(), UsageError> {
         let is_confirmed = is_confirmed || self.plan.is_given();
         if is_confirmed || self.interface.is_some() || self.is_scoped() || self.has_group() {
@@ -255,7 +260,7 @@ impl Selection {
         self.filter.group.is_some()
     }
 
-    /// What it selects without a sequence.
+    /// Converts the interfaces and the filter into a bulk selection, ignoring any sequence.
     pub fn across(&self) -> dead_letters::Selection {
         dead_letters::Selection {
             prefix: self.prefix.clone().unwrap_or_default(),
@@ -280,7 +285,8 @@ pub struct Name {
 }
 
 impl Name {
-    /// Finds the destination of the dead letter, empty for one of a stage, if the sequence has only one.
+    /// Returns the dead letter's destination: `--destination` if given, and otherwise the result of a lookup. An empty
+    /// name means a dead letter of a stage. Fails if several destinations have a dead letter for the sequence.
     pub async fn destination(&self, admin: &Admin) -> Result<String> {
         if let Some(destination) = &self.destination {
             return Ok(destination.clone());
@@ -291,7 +297,8 @@ impl Name {
     }
 }
 
-/// Picks the only destination; if there is none at all, the call that follows reports it.
+/// Returns the destination of the only dead letter with `sequence`, and fails if there are several. If there is none,
+/// returns an empty name and leaves the error to the caller's next request.
 fn only_destination(
     dead_letters: &[proto::DeadLetter],
     sequence: u64,
@@ -312,7 +319,8 @@ fn only_destination(
     }
 }
 
-/// Fetches the dead letters that fit, page by page up to the limit. Also returns true if their contents are withheld.
+/// Fetches up to `limit` dead letters that match `filter` and follow sequence `after`. The returned flag is true if the
+/// node withheld their contents.
 pub async fn all(
     admin: &Admin,
     interface: &str,

@@ -1,4 +1,5 @@
-//! Redrives as repairs, which keep later messages behind them, and the warnings for the forms that do not.
+//! Order-preserving redrives, which run as repairs and move later messages behind the redriven message. Also prints the
+//! ordering warnings for plain redrives and discards.
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use crate::commands::planned;
 use crate::exit::UsageError;
 use crate::output::{self, Output};
 
-/// How one dead letter is to be redriven.
+/// The options that make the redrive of one dead letter run as an order-preserving repair.
 pub struct InOrder<'a> {
     pub repeat_later: bool,
     pub dry_run: bool,
@@ -24,7 +25,7 @@ pub struct InOrder<'a> {
 }
 
 impl InOrder<'_> {
-    /// True if the command has one of the options that make it a repair.
+    /// Returns true if any option is given that requires the redrive to run as a repair.
     pub fn is_wanted(&self) -> bool {
         self.repeat_later || self.dry_run || self.plan.is_given() || self.key.is_some()
     }
@@ -48,7 +49,7 @@ impl InOrder<'_> {
     }
 }
 
-/// Selects one dead letter of the current instance of an interface.
+/// Builds the repair target for one dead letter, tied to the interface's current instance.
 pub async fn one(
     admin: &Admin,
     interface: &str,
@@ -65,7 +66,8 @@ pub async fn one(
 }
 
 impl Redrive {
-    /// For many interfaces, --plan-id alone confirms a plain redrive.
+    /// Returns true if the redrive runs as a repair: with `--repeat-later`, or with `--plan-id` on a single interface.
+    /// Across many interfaces, `--plan-id` alone only confirms a plain redrive.
     pub(super) fn is_repair(&self) -> bool {
         self.repeat_later || self.selection.interface.is_some() && self.selection.plan.is_given()
     }
@@ -82,14 +84,14 @@ impl Redrive {
         planned::run(admin, output, self.plan(admin).await?, self.dry_run).await
     }
 
-    /// Warns before a plain redrive.
+    /// Prints how a plain redrive (not a repair) would put messages out of order, before the redrive runs.
     pub(super) async fn warn(&self, admin: &Admin) -> Result<()> {
         let is_single = self.selection.interface.is_some();
         let is_watched = planned::is_interactive()
             && !self.dry_run
             && !self.yes
             && !self.selection.plan.is_given();
-        // The result of a plain redrive reports its effect on order by itself.
+        // The advance check may be skipped, because the result of a plain redrive also reports the effect on order.
         if self.in_place_only
             || !(is_single || is_watched || self.from_original)
             || !has_checked_repairs(admin).await?
@@ -133,7 +135,8 @@ impl Redrive {
     }
 }
 
-/// Warns of the later messages that a sender's correction would pass after a discard. The discard itself reports any error.
+/// Before a discard, warns about later messages that would be out of order with a correction that the sender submits
+/// afterward. Errors are ignored, because the discard itself reports them.
 pub async fn warn_of_corrections(admin: &Admin, selection: &Selection) {
     if let Ok(selected) = selected(admin, selection).await
         && let Ok(plan) = RepairPlan::of_plain_redrive(admin, selected, false).await

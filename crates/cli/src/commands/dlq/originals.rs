@@ -14,7 +14,8 @@ use crate::views::overtaken;
 
 const DEAD_LETTERS_MAX: u64 = 10_000;
 
-/// Makes one call for each, in order of origin. It stops at an error, since later ones would overtake that message.
+/// Redrives the matching dead letters from their originals, with one call each, in order of origin. Stops at the first
+/// error other than a held key, because later messages would overtake the failed message.
 pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Result<()> {
     let matching = selection.across();
     let filter = matching.filter.clone();

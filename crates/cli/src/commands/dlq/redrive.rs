@@ -96,7 +96,7 @@ async fn redrive_one(admin: &Admin, output: Output, redrive: Redrive, sequence: 
     redriven(admin, output, request).await
 }
 
-/// Redrives a dead letter and says where it is now.
+/// Redrives one dead letter, and prints whether it was redriven in place or at the tail.
 async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterRequest) -> Result<()> {
     let name = format!("{} #{}", request.interface, request.sequence);
     let contents = match &request.edit {
@@ -123,7 +123,8 @@ async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterReque
     output.done(&sentence, &object)
 }
 
-/// A node tells this of all that fit a filter: of one dead letter, by the moment in which it failed.
+/// Previews the redrive of one dead letter. Nodes offer a dry run only for a filter, so this filters by the millisecond
+/// of the failure and drops any other matches from the response.
 async fn dry_run_of_one(
     admin: &Admin,
     output: Output,
@@ -157,7 +158,8 @@ async fn dry_run_of_one(
 }
 
 async fn redrive_many(admin: &Admin, output: Output, redrive: Redrive) -> Result<()> {
-    // With other filters, scripts rely on status 0 although some are left out.
+    // Only `--group` makes it an error to leave out dead letters with a held key. With other filters, scripts rely on
+    // exit status 0.
     let needs_all = redrive.selection.has_group() && !redrive.dry_run;
     let interface = redrive.selection.interface.unwrap_or_default();
     let request = RedriveDeadLettersRequest {

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 
-/// Reads lines `+ GROUP` and `- GROUP`.
+/// The guard process's shell script, which reads lines `+ GROUP` (register) and `- GROUP` (unregister), and kills all
+/// registered process groups when standard input closes.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM
 groups=' '
 while read -r change group; do
@@ -21,7 +22,8 @@ while read -r change group; do
 done
 for group in $groups; do kill -s KILL -- "-$group"; done"#;
 
-/// The guard process; started on first use.
+/// A helper process that kills the registered process groups when this process exits. The helper is started on first
+/// use, and restarted if it has died.
 #[derive(Debug, Default)]
 pub struct Guard(Mutex<Option<Child>>);
 
@@ -48,21 +50,23 @@ fn start_guard() -> io::Result<Child> {
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // A signal to this process's group must not reach it.
+        // Run the guard in a separate process group, so that a signal to this process's group does not kill the guard
+        // too.
         .process_group(0)
         .spawn()
 }
 
-/// A program and everything it has started; killed when dropped.
+/// The process group of a program and its descendants. Dropping this value kills the group.
 pub struct Group {
     id: Pid,
     guard: Arc<Guard>,
-    /// Another process may have its number by now.
+    /// True once the group was found empty. The group must not be signaled after that, because its id may have been
+    /// reused.
     has_ended: bool,
 }
 
 impl Group {
-    /// Takes over the group that a process leads.
+    /// Takes ownership of the process group led by process `leader`, and registers it with the guard.
     pub fn of(leader: u32, guard: &Arc<Guard>) -> io::Result<Self> {
         let id = i32::try_from(leader).ok().and_then(Pid::from_raw);
         let group = Self {
@@ -74,7 +78,7 @@ impl Group {
         Ok(group)
     }
 
-    /// Returns true once no process is left in it.
+    /// Returns true once the group has no processes left.
     pub fn has_ended(&mut self) -> bool {
         self.has_ended = self.has_ended || test_kill_process_group(self.id).is_err();
         self.has_ended
@@ -84,10 +88,10 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         if !self.has_ended {
-            // Fails if no process is left in the group.
+            // The error is ignored: it means that the group has no processes left.
             let _ = kill_process_group(self.id, Signal::KILL);
         }
-        // Fails if there is no guard, which then has nothing to forget.
+        // The error is ignored: it means that no guard is running, so there is nothing to unregister.
         let _ = self.guard.tell('-', self.id);
     }
 }

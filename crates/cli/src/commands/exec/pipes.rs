@@ -1,4 +1,4 @@
-//! A program's standard output and standard error.
+//! Captures the standard output and standard error of an `--exec` program.
 
 use std::io;
 
@@ -8,13 +8,13 @@ use tokio::process::{Child, ChildStderr, ChildStdout};
 
 use crate::input::PAYLOAD_BYTES_MAX;
 
-/// Bytes kept from the end of standard error, for the reason.
+/// Number of bytes kept from the end of standard error, whose last line becomes the failure reason.
 const ERROR_BYTES_MAX: usize = 4096;
-/// Most bytes that a pipe holds, unless the system's limit was raised.
+/// Maximum capacity of a pipe in bytes, unless the system limit was raised.
 const PIPE_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES: usize = 16 << 10;
 
-/// Both pipes, and what has been read from them.
+/// A child's stdout and stderr pipes, with the bytes read from each so far.
 pub struct Pipes {
     stdout: ChildStdout,
     stderr: ChildStderr,
@@ -23,7 +23,7 @@ pub struct Pipes {
 }
 
 impl Pipes {
-    /// Takes the pipes of a child that was started with both.
+    /// Takes the stdout and stderr pipes from `child`. Panics unless both are piped.
     pub fn of(child: &mut Child) -> Self {
         Self {
             stdout: child.stdout.take().expect("piped"),
@@ -33,7 +33,7 @@ impl Pipes {
         }
     }
 
-    /// Reads until both pipes are closed, or the output is too large. Cancel-safe.
+    /// Reads until both pipes are closed or standard output exceeds the maximum payload size. Cancel-safe.
     pub async fn read(&mut self) -> io::Result<()> {
         let mut has_output = true;
         let mut has_errors = true;
@@ -47,35 +47,36 @@ impl Pipes {
         Ok(())
     }
 
-    /// Takes what the pipes hold now. It does not depend on the runtime having noticed that they are readable.
+    /// Reads whatever is currently buffered in both pipes, without waiting for the runtime to report them as readable.
     pub fn read_buffered(&mut self) {
         read_buffered(&self.stdout, &mut self.output);
         read_buffered(&self.stderr, &mut self.errors);
         self.trim_errors();
     }
 
-    /// Reads and discards until both pipes are closed, so that a writer neither blocks nor gets SIGPIPE.
+    /// Drains both pipes until they are closed, so that a background process that writes to them neither blocks nor
+    /// gets SIGPIPE.
     pub async fn discard(&mut self) {
         let mut output = sink();
         let mut errors = sink();
-        // The program's verdict has been given; nothing depends on these bytes.
+        // Errors are ignored, because the program's verdict is already decided.
         let _ = tokio::join!(
             copy(&mut self.stdout, &mut output),
             copy(&mut self.stderr, &mut errors)
         );
     }
 
-    /// Returns true if standard output exceeds what a payload may have.
+    /// Returns true if standard output exceeds the maximum payload size.
     pub fn is_too_large(&self) -> bool {
         self.output.len() > PAYLOAD_BYTES_MAX
     }
 
-    /// Takes standard output.
+    /// Takes the bytes read from standard output so far.
     pub fn take_output(&mut self) -> Bytes {
         std::mem::take(&mut self.output).into()
     }
 
-    /// The last line of standard error that is not blank.
+    /// Returns the last non-blank line of standard error, or an empty string.
     pub fn last_error_line(&self) -> String {
         let text = String::from_utf8_lossy(&self.errors);
         let mut lines = text.lines().map(str::trim);
@@ -91,7 +92,8 @@ impl Pipes {
     }
 }
 
-/// tokio makes its pipes non-blocking, so a read of an empty one fails at once.
+/// Appends the bytes currently buffered in `pipe` to `into`. This never blocks, because tokio makes its pipes
+/// non-blocking.
 fn read_buffered(pipe: impl std::os::fd::AsFd, into: &mut Vec<u8>) {
     let mut buffer = vec![0; READ_BYTES];
     for _ in 0..PIPE_BYTES_MAX / READ_BYTES {

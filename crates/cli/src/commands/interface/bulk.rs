@@ -1,4 +1,4 @@
-//! Changes to many interfaces: how they are selected, and how the outcome is shown.
+//! Selects many interfaces, applies a configuration change to them, and prints the outcome.
 
 use anyhow::{Result, bail};
 use clap::ArgGroup;
@@ -19,7 +19,7 @@ use crate::exit::Conflict;
 use crate::output::{self, Output};
 use crate::views;
 
-// The interfaces that a command changes.
+// Command-line options that select the interfaces to change, and that preview or confirm the change.
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "names_from", "all"])))]
 pub struct Selection {
@@ -43,7 +43,8 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// The name, if one interface is to be changed now.
+    /// Returns the interface's name if the command changes one named interface directly, without `--dry-run` or
+    /// `--plan-id`.
     pub fn single(&self) -> Option<&str> {
         if !self.dry_run && !self.plan.is_given() {
             self.name.as_deref()
@@ -56,7 +57,7 @@ impl Selection {
         self.name.is_none()
     }
 
-    /// Reads the selected interfaces.
+    /// Fetches the selected interfaces.
     pub async fn read(&self, admin: &Admin) -> Result<Vec<Interface>> {
         let Some(name) = &self.name else {
             self.expected.forbid()?;
@@ -67,7 +68,7 @@ impl Selection {
         ])
     }
 
-    /// Marks each selected interface as switched back, or clears the mark; or previews that.
+    /// Switches each selected interface back if `is_back`, and otherwise over. A dry run only previews the change.
     pub async fn switch(&self, admin: &Admin, output: Output, is_back: bool) -> Result<()> {
         if let Some(name) = self.single() {
             let answer = self
@@ -104,7 +105,7 @@ impl Selection {
         request.run(admin, output).await
     }
 
-    /// Makes or previews the same edit for each selected interface.
+    /// Applies `edit` to the configuration of each selected interface. A dry run only previews the changes.
     pub async fn edit(
         &self,
         admin: &Admin,
@@ -129,7 +130,7 @@ impl Selection {
     }
 }
 
-/// Carries out a plan, and meanwhile draws its progress if standard error is a terminal.
+/// Executes a plan, and draws a progress bar meanwhile if standard error is a terminal.
 pub async fn carry_out(admin: &Admin, plan: &ChangePlan, dry_run: bool) -> Result<Report> {
     let style = ProgressStyle::with_template("changing interfaces {wide_bar} {pos}/{len}  {eta}");
     let bar = ProgressBar::new(plan.changes() as u64)
@@ -143,7 +144,8 @@ pub async fn carry_out(admin: &Admin, plan: &ChangePlan, dry_run: bool) -> Resul
         .await?)
 }
 
-/// Prints a report, and fails if one of its changes did. If none was made, the first failure decides the exit status.
+/// Prints a report, and fails if any change in it failed. If nothing was changed, the first failure determines the exit
+/// status.
 pub fn show(output: Output, report: &Report) -> Result<()> {
     let printed = output.done(&report.text(), report);
     for line in report.warning_lines() {
@@ -182,7 +184,7 @@ pub fn show(output: Output, report: &Report) -> Result<()> {
     }
     let reason = Reason::from_str_name(&first.reason).unwrap_or(Reason::Unspecified);
     let text = format!("nothing was changed: {failed} cannot be made{hints}");
-    // A change that is valid for other interfaces is no usage error.
+    // Report a conflict and not a usage error, because the same change is valid for other interfaces.
     if reason == Reason::InvalidField && (!report.groups.is_empty() || report.unchanged > 0) {
         bail!(Conflict(text));
     }

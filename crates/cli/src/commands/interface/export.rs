@@ -1,4 +1,4 @@
-//! `ordo interface export`.
+//! `ordo interface export`: prints the settings of interfaces as a file for `ordo apply`.
 
 use anyhow::Result;
 use ordo_client::Admin;

@@ -1,4 +1,4 @@
-//! `ordo interface set-first-sequences`.
+//! `ordo interface set-first-sequences`: continues another system's numbering, from a CSV file of its last sequences.
 
 use std::path::PathBuf;
 
@@ -48,7 +48,7 @@ impl SetFirstSequences {
             file.names().interfaces(admin).await?
         };
         let plan = file.plan(admin, &interfaces).await.map_err(plan_error)?;
-        // A dry run with refusals lists them, and fails.
+        // If any change would be refused, fall back to a dry run, which lists the refusals, changes nothing and fails.
         let dry_run = self.dry_run || plan.refused() > 0;
         carry_out(admin, output, plan, None, &self.plan, dry_run, Planned).await
     }

@@ -1,7 +1,8 @@
-//! `ordo interface hand-back`.
+//! `ordo interface hand-back`: moves the originals of undelivered messages to another interface, which feeds the system
+//! that handled them before Ordo.
 //!
-//! Nothing is removed until every copy is accepted. The copies have fixed ids and their interface is held, so that it
-//! remembers all of them, and an interrupted run can be repeated.
+//! No message is removed until every copy is accepted. An interrupted run can safely be repeated: the copies have
+//! deterministic ids, and the target interface is held, so it still has all the ids and deduplicates the copies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,11 +27,11 @@ use crate::args::{self, Global};
 use crate::exit::{Conflict, UsageError};
 use crate::output::Output;
 
-/// Interfaces that are listed or emptied at once.
+/// Maximum number of interfaces that are listed, checked or emptied concurrently.
 const INTERFACES_AT_ONCE: usize = 16;
-/// Messages that are read, or cancelled on one interface, at once.
+/// Maximum number of concurrent message reads, and of concurrent cancellations on one interface.
 const MESSAGES_AT_ONCE: usize = 64;
-/// Copies that wait for their acceptance.
+/// Maximum number of copies that have been sent but not yet accepted.
 const UNANSWERED_MAX: usize = 1_000;
 
 #[derive(Debug, clap::Args)]
@@ -43,10 +44,11 @@ pub struct HandBack {
     to: String,
 }
 
-/// An interface with its undelivered messages.
+/// An interface whose messages are to be handed back, with the list of its undelivered messages.
 struct Source {
     interface: Interface,
-    /// The sequences that stand for each message, by its first one. A redrive adds another.
+    /// Maps each undelivered message's origin to its outstanding sequences. A redrive gives the same origin another
+    /// sequence.
     messages: BTreeMap<u64, Vec<u64>>,
 }
 
@@ -125,7 +127,8 @@ fn is_empty(interface: &Interface) -> bool {
     undelivered(interface) + interface.dead_letters == 0
 }
 
-/// What could make a message arrive twice, or not at all.
+/// Returns the reason why messages cannot safely be handed back from `source` to `target`, or `None` if they can. The
+/// conditions ensure that no message is duplicated or lost.
 fn why_not(source: &Interface, target: &Interface) -> Option<String> {
     let config = source.config.as_ref()?;
     let to = target.config.as_ref()?;
@@ -201,7 +204,8 @@ impl Source {
             }
             request.after_sequence = page.through_sequence;
         }
-        // After the messages, so that none is missed that fails meanwhile.
+        // List the dead letters after the waiting messages, so that a message that fails between the two listings is
+        // not missed.
         let mut after = 0;
         loop {
             let page = admin.list_dead_letters(name, after, 0).await?;
@@ -212,7 +216,8 @@ impl Source {
                         dead_letter.sequence, dead_letter.destination
                     )));
                 }
-                // The redrive stands for it, and may have been canceled or replaced.
+                // Skip a dead letter that was redriven. The redriven copy represents the message, and may since have
+                // been canceled or replaced.
                 if dead_letter.redriven_as == 0 {
                     messages
                         .entry(dead_letter.origin)
@@ -230,8 +235,8 @@ impl Source {
         }
     }
 
-    /// Fails if an original would undo an operator's decision, or reach a destination that does not wait for it. Returns
-    /// the number of later messages of the same keys that are delivered already.
+    /// Fails if handing back an original would undo an operator's decision, or would send the message to a destination
+    /// that is not waiting for it. Returns the number of later messages with the same keys that were already delivered.
     async fn check_originals(&self, admin: &Admin, to: &str) -> Result<u64> {
         let name = &self.interface.name;
         let origins: BTreeMap<_, _> = self
@@ -264,7 +269,7 @@ impl Source {
                 .map(|counts| counts.out_of_order)
                 .max()
                 .unwrap_or(0);
-            // Reading the original explains better why it is not kept.
+            // Ignore `NotKept` here: reading the original later fails with a more helpful error.
             for finding in plan
                 .left_out
                 .iter()
@@ -272,7 +277,8 @@ impl Source {
                 .filter(|finding| finding.reason() != RepairReason::NotKept)
             {
                 for sequence in &finding.sequences {
-                    // An interrupted run may have copied it, and then canceled it for some destinations.
+                    // A canceled message is acceptable if its copy exists: an interrupted run may have copied the
+                    // message and then canceled it for some destinations.
                     let copy = MessageSelector::Id(self.id_of_copy(origins[sequence]));
                     if finding.reason() != RepairReason::Cancelled
                         || admin
@@ -300,7 +306,8 @@ impl Source {
         Uuid::new_v5(&Uuid::nil(), name.as_bytes())
     }
 
-    /// Reads a message as it was ingested, with at most `payload_bytes_max` bytes unless that is 0.
+    /// Reads a message's original (as ingested), and assigns the deterministic id of the copy. The payload is truncated
+    /// to `payload_bytes_max` bytes, where 0 means no limit.
     async fn original(
         &self,
         admin: &Admin,
@@ -328,7 +335,8 @@ impl Source {
         })
     }
 
-    /// Cancels its messages, and moves the checkpoints past them.
+    /// Empties the interface: cancels the listed messages, moves every checkpoint past them, and discards the dead
+    /// letters.
     async fn empty(&self, admin: &Admin) -> Result<()> {
         let name = &self.interface.name;
         let admin = &admin
@@ -362,7 +370,8 @@ impl Source {
         Ok(())
     }
 
-    /// A refusal means that the message has moved on: once it is released, only each destination can cancel it.
+    /// Cancels one message. If canceling it for all destinations is refused, the message has been released, and must be
+    /// canceled for each destination separately.
     async fn cancel(&self, admin: &Admin, sequence: u64) -> Result<(), CallError> {
         let is_cancelled = async |destination: &str| {
             let request = CancelMessageRequest {
@@ -385,7 +394,8 @@ impl Source {
     }
 }
 
-/// True if a message is in a stage or ready, and not cancelled or replaced. A failed one counts as long as it has a dead letter.
+/// Returns true if a message is in a stage or ready for delivery, and has not been canceled or replaced. Failed
+/// messages are found through their dead letters instead.
 fn is_waiting(message: &proto::Message) -> bool {
     let results = &message.results;
     let is_cancelled = !results.is_empty()
@@ -401,7 +411,7 @@ fn is_waiting(message: &proto::Message) -> bool {
     ) && !is_cancelled
 }
 
-/// Sends the originals to an interface, and checks that it has those of each source in order.
+/// Sends the originals to the interface `to`, and verifies that each source's copies got ascending sequences there.
 async fn copy(admin: &Admin, producer: &Producer, sources: &[Source], to: &str) -> Result<()> {
     let mut last = ("", 0);
     let mut settle = async |(name, receipt): (_, Receipt)| {

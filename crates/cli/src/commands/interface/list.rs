@@ -1,4 +1,4 @@
-//! `ordo interface list`.
+//! `ordo interface list`: lists interfaces, optionally filtered and sorted by the leader.
 
 use anyhow::{Result, bail};
 use ordo_client::Admin;
@@ -109,7 +109,7 @@ impl List {
     }
 }
 
-/// Fails if the query's problem does not exist.
+/// Fails if no current problem has the id given in `--problem`.
 async fn check_problem(admin: &Admin, query: QueryInterfacesRequest) -> Result<()> {
     let text = query::no_such_problem(&query.problem_id);
     let request = ListProblemsRequest {

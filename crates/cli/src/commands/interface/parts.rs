@@ -1,4 +1,4 @@
-//! Stages and destinations on the command line, and how an update edits their lists.
+//! Parses the options for stages and destinations (together called parts), and edits an interface's lists of parts.
 
 use std::marker::PhantomData;
 
@@ -6,7 +6,7 @@ pub use ordo_model::settings::Part;
 
 use crate::exit::{Conflict, NotFound, UsageError};
 
-/// `NAME[,KEY=VALUE…]`: a part's name and the valid settings that were given for it.
+/// A parsed `NAME[,KEY=VALUE…]` argument: the name of a stage or destination, and the validated settings given for it.
 #[derive(Clone, Debug)]
 pub struct Spec<T> {
     name: String,
@@ -41,7 +41,8 @@ impl<T: Part> Spec<T> {
         })
     }
 
-    /// The part of this name in `list`, or a new one, with the given settings.
+    /// Returns a copy of the stage or destination in `list` that has this spec's name, or a new one if there is none,
+    /// with this spec's settings applied.
     fn applied(&self, list: &[T]) -> T {
         let existing = list.iter().find(|part| part.name() == self.name);
         let mut part = existing
@@ -54,8 +55,11 @@ impl<T: Part> Spec<T> {
     }
 }
 
-/// Applies `--stage` or `--destination`. If each names an existing part and has settings, only those change; otherwise
-/// the names are the new list. A part that stays keeps the settings that are not given.
+/// Applies the `--stage` or `--destination` options to `list`.
+///
+/// If every spec names an existing entry and has at least one setting, only those entries change. Otherwise the specs
+/// replace the list. In both cases, a remaining entry keeps the settings that are not given. For example, with the list
+/// `a, b`, the spec `b,max_attempts=5` changes only `b`, whereas the bare spec `b` removes `a`.
 pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), UsageError> {
     for (index, spec) in specs.iter().enumerate() {
         if specs[..index]
@@ -91,7 +95,8 @@ pub fn all_have_settings<T>(specs: &[Spec<T>]) -> bool {
     !specs.is_empty() && specs.iter().all(|spec| !spec.settings.is_empty())
 }
 
-/// Fails if `specs` all have settings and `list` lacks one of them, so that [`configure`] would replace the list.
+/// Fails if every spec has settings but some spec names no entry of `list`. In that case [`configure`] would replace
+/// the whole list, although the user probably meant to change settings only.
 pub fn check_exist<T: Part>(list: &[T], specs: &[Spec<T>]) -> Result<(), NotFound> {
     if !all_have_settings(specs) {
         return Ok(());
@@ -108,7 +113,8 @@ pub fn check_exist<T: Part>(list: &[T], specs: &[Spec<T>]) -> Result<(), NotFoun
     }
 }
 
-/// Appends new parts, then removes existing ones.
+/// Appends the stages or destinations in `added` to `list`, then removes those named in `removed`. Fails if an added
+/// name already exists, or a removed name does not.
 pub fn add_and_remove<T: Part>(
     list: &mut Vec<T>,
     added: &[Spec<T>],
@@ -133,7 +139,7 @@ pub fn add_and_remove<T: Part>(
     Ok(())
 }
 
-/// Names of the parts that `before` has and `after` does not.
+/// Returns the names of the stages or destinations that are in `before` but not in `after`.
 pub fn missing<'a, T: Part>(before: &'a [T], after: &[T]) -> Vec<&'a str> {
     before
         .iter()

@@ -1,4 +1,4 @@
-//! `ordo interface release`.
+//! `ordo interface release`: ends the restore hold on ingest, delivery or both.
 
 use anyhow::{Result, bail};
 use clap::ArgGroup;
@@ -102,7 +102,7 @@ impl Release {
         Ok(())
     }
 
-    /// Says what was released, and what still waits for the operator.
+    /// Describes which restore holds were released, and which holds remain for the operator to end.
     fn summary(&self, done: &ReleaseInterfacesResponse) -> String {
         let parts = |ingest, delivery| {
             let parts = [("ingest", ingest), ("delivery", delivery)].into_iter();
@@ -143,7 +143,7 @@ impl Release {
     }
 }
 
-/// Makes the request for each interface, and adds up the answers.
+/// Sends `request` once for each interface, concurrently, and sums the counts in the responses.
 async fn release_each(
     admin: &Admin,
     request: &ReleaseInterfacesRequest,

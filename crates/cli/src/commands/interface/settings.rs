@@ -1,4 +1,4 @@
-//! Options that `create` and `update` share.
+//! The options that `ordo interface create` and `ordo interface update` share.
 
 use std::time::Duration;
 
@@ -125,7 +125,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Applies the given settings, apart from the preset.
+    /// Applies the given options to `config`, except for the `--safe` preset.
     pub fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<()> {
         parts::configure(&mut config.stages, &self.stages)?;
         parts::configure(&mut config.destinations, &self.destinations)?;
@@ -162,7 +162,8 @@ impl Settings {
         set(&mut config.index_message_ids, self.index_ids);
         if let Some(time) = self.expect_every {
             let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-            // A node sends no value for 0, and an unchanged configuration must stay equal to the one that it sent.
+            // Leave the field alone if the value is unchanged. A node sends `None` for 0, and writing `Some(0)` would
+            // make an unchanged configuration compare as changed.
             if ms != config.silence_ms() {
                 config.silence_ms = Some(ms);
             }
@@ -185,7 +186,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Applies `--safe`, once the configuration has the other settings and all its destinations.
+    /// Applies the `--safe` preset, without overriding explicit options. Call this last, after all other settings and
+    /// destinations have been applied to `config`.
     pub fn apply_preset(&self, config: &mut proto::InterfaceConfig) {
         if self.safe {
             let given = [
@@ -199,7 +201,7 @@ impl Settings {
         }
     }
 
-    /// Fails if settings are given for a stage or a destination that the configuration lacks.
+    /// Fails if the options only change settings, but name a stage or destination that `config` does not have.
     pub fn check_parts_exist(&self, config: &proto::InterfaceConfig) -> Result<()> {
         parts::check_exist(&config.stages, &self.stages)?;
         Ok(parts::check_exist(
@@ -208,7 +210,8 @@ impl Settings {
         )?)
     }
 
-    /// Says on standard error where a given setting has no effect in the resulting configuration.
+    /// Prints a note to standard error if a given failure option has no effect, or only a partial effect, in the
+    /// resulting configuration.
     pub fn note_limits(&self, config: &proto::InterfaceConfig) {
         let holds = self
             .on_failure
@@ -243,13 +246,13 @@ fn set<T>(field: &mut T, value: Option<T>) {
     }
 }
 
-/// A node would read 0 as the default.
+/// Parses a size in bytes. Zero is refused, because a node would interpret it as the default.
 fn size(text: &str) -> Result<u64, String> {
     let size = Some(args::size(text)?).filter(|bytes| *bytes > 0);
     size.ok_or_else(|| "allowed: more than 0".to_owned())
 }
 
-/// A node would read 0 as the default.
+/// Parses a retention in whole hours. Zero is refused, because a node would interpret it as the default.
 fn record_hours(text: &str) -> Result<u32, String> {
     let hours = Some(args::hours(text)?).filter(|hours| *hours > 0);
     hours.ok_or_else(|| "allowed: 1d to 90d".to_owned())

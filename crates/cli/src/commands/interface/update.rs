@@ -1,4 +1,4 @@
-//! `ordo interface update`.
+//! `ordo interface update`: changes the settings of one interface or many.
 
 use anyhow::{Result, bail};
 use ordo_client::proto::{
@@ -88,7 +88,7 @@ pub struct Update {
 }
 
 impl Update {
-    /// Changes the configuration, and says what that has removed.
+    /// Updates the configuration, and reports any stages, destinations and headers that the update removed.
     pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
         if self.live && parts::all_have_settings(&self.settings.stages) {
             bail!(UsageError(
@@ -113,7 +113,8 @@ impl Update {
             ));
         }
         let config_version = self.config_version.unwrap_or(current.config_version);
-        // After the checks above, so that a mistake in another option leaves nothing changed.
+        // Set the first sequence only after the checks above, so that a mistake in another option leaves the interface
+        // unchanged.
         let first_sequence = self.first_sequence.filter(|sequence| {
             current.first_sequence_pending || *sequence != current.first_sequence.max(1)
         });
@@ -192,7 +193,7 @@ impl Update {
         output.card(&Interface::from(updated))
     }
 
-    /// Updates many interfaces, or previews an update.
+    /// Runs the update through a change plan, as is needed for many interfaces, `--dry-run` or `--plan-id`.
     async fn run_planned(&self, admin: &Admin, output: Output) -> Result<()> {
         if self.first_sequence.is_some() {
             bail!(UsageError(
@@ -243,7 +244,7 @@ impl Update {
         }
         self.settings.apply(&mut config)?;
         parts::add_and_remove(&mut config.stages, &self.add_stage, &self.remove_stage)?;
-        // One that becomes the first has no stage to be chained to.
+        // A chained stage that a `--live` update moves to the front must be unchained, because it has no predecessor.
         if let Some(first) = config
             .stages
             .first_mut()
@@ -256,7 +257,7 @@ impl Update {
             &self.add_destination,
             &self.remove_destination,
         )?;
-        // A node would create one called `default`.
+        // Refuse an empty list, because a node would silently add a destination named `default`.
         if config.destinations.is_empty() {
             bail!(UsageError(
                 "an interface needs a destination: add another one with --add-destination"
@@ -268,7 +269,7 @@ impl Update {
         Ok(config)
     }
 
-    /// Adds to a refusal what the update would have removed, and the option that allows it.
+    /// Adds a hint to a refused update: what the update would have removed, and which option or command allows it.
     fn explained(
         &self,
         name: &str,
@@ -294,7 +295,8 @@ impl Update {
                     "run `ordo interface drain {name}` and wait until all messages are delivered"
                 )
             }
-            // A removal may also be refused for an open repair, which the refusal explains itself.
+            // If a destination is being removed, `Held` may instead mean an open repair. That refusal explains itself
+            // and gets no hint.
             Reason::Held if destinations.is_empty() => format!(
                 "resolve the held messages first (`ordo held {name}`), or add --release-held"
             ),
@@ -303,7 +305,8 @@ impl Update {
         anyhow::Error::from(error).context(hint)
     }
 
-    /// Unlike on create, `--hold-key` leaves the destinations as they are: says which of them differ.
+    /// Prints a note for each destination whose failure policy disagrees with the interface's `hold_key`. On update,
+    /// unlike on create, `--hold-key` does not change the destinations.
     fn note_key_holds(&self, before: &InterfaceConfig, after: &InterfaceConfig) {
         let added = parts::missing(&after.destinations, &before.destinations);
         for destination in &after.destinations {

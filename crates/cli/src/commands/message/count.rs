@@ -1,4 +1,4 @@
-//! `ordo message count`.
+//! `ordo message count`: counts accepted, failed and resent messages by day or hour.
 
 use anyhow::{Result, ensure};
 use ordo_client::Admin;

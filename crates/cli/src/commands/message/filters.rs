@@ -63,7 +63,8 @@ fn outcomes() -> impl TypedValueParser<Value = OutcomeFilter> {
     PossibleValuesParser::new(names).try_map(|name| browse::outcome(&name))
 }
 
-/// A node would read 0 as no bound.
+/// Parses a timestamp with a time zone into milliseconds since the Unix epoch. Zero is refused, because a node would
+/// interpret it as no bound.
 fn timestamp(text: &str) -> Result<u64, &'static str> {
     parse_time(text).filter(|ms| *ms > 0).ok_or(
         "expected a time after 1970 with its zone, such as 2026-01-05T08:00Z, 2026-01-05T09:00+01:00 or '2026-01-05 09:00 UTC+1'",
@@ -76,7 +77,8 @@ impl Filters {
         self.newer_than.is_some()
     }
 
-    /// The filter for all interfaces and destinations, by this machine's clock.
+    /// Converts the options to a filter that is not yet restricted to any interface or destination. Relative times are
+    /// resolved with this machine's clock.
     pub fn filter(&self) -> Result<Filter> {
         let now = now();
         let from = self.from.unwrap_or(values::ago(now, self.newer_than));

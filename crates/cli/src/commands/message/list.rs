@@ -1,4 +1,4 @@
-//! `ordo message list`.
+//! `ordo message list`: lists the messages that match filters, as a table, JSON, CSV or XLSX.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -77,7 +77,8 @@ impl List {
         let Some(page) = listing.page() else {
             return filled;
         };
-        // Nodes before version 0.4 do not refuse such a prefix.
+        // Nodes before version 0.4 return an empty list for a prefix that matches no interface, so check the prefix
+        // here.
         if filled.is_ok() && page.messages_total == 0 && filter.interface.is_empty() {
             require_interfaces(admin, &filter.prefix).await?;
         }
@@ -138,7 +139,7 @@ impl List {
     }
 }
 
-/// Calls until the page is full, the list ends or a signal arrives. A terminal shows the progress.
+/// Fetches messages until the page is full, the list ends or a signal arrives. Shows a progress bar on a terminal.
 async fn fill(listing: &mut Listing, admin: &Admin) -> Result<()> {
     let mut signals = Signals::new()?;
     let template = "{human_pos} of {human_len} messages passed, {msg} found; Ctrl-C stops";

@@ -1,4 +1,4 @@
-//! `ordo message find` across interfaces, or with a text.
+//! The form of `ordo message find` that searches many interfaces, or searches for free text.
 
 use anyhow::Result;
 use indicatif::ProgressBar;
@@ -39,7 +39,7 @@ pub async fn run(admin: &Admin, output: Output, mut request: SearchMessagesReque
     Ok(())
 }
 
-/// Says what was not searched.
+/// Returns notes about what the search could not cover, and how to continue it.
 fn notes(results: &SearchResults, request: &SearchMessagesRequest) -> Vec<String> {
     let mut notes = Vec::new();
     if results.interfaces_ids_only > 0 {

@@ -1,4 +1,4 @@
-//! `ordo order unpack`.
+//! `ordo order unpack`: splits a finished multipart order's payload into its items.
 
 use std::fs::File;
 use std::io::Write;
@@ -58,7 +58,8 @@ fn items_of(payload: &[u8]) -> Result<Vec<OrderItem>> {
         .context("standard input is not an order that was built from parts")
 }
 
-/// Files are numbered because a key may be any text, including a path.
+/// Writes each item to a new file in `directory`. The files are numbered and not named by item key, because a key may
+/// be any text, including a path.
 fn write(output: Output, directory: &Path, items: &[OrderItem]) -> Result<()> {
     std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     let name = |index: usize| format!("{:05}", index + 1);

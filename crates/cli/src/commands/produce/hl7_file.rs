@@ -1,10 +1,11 @@
-//! HL7 messages as files hold them: several in a row, with any line endings, perhaps with MLLP framing bytes.
+//! Parses HL7 messages from files, which may hold several messages, use any line endings, and contain MLLP framing
+//! bytes.
 
 use std::ops::Range;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Removes what may stand before a header: white space, byte order marks, MLLP framing and Ctrl-Z.
+/// Strips the bytes that may precede a segment: white space, byte order marks, MLLP framing and Ctrl-Z.
 fn trimmed(mut line: &[u8]) -> &[u8] {
     loop {
         line = match line {
@@ -17,7 +18,8 @@ fn trimmed(mut line: &[u8]) -> &[u8] {
     }
 }
 
-/// The name of the segment that a line begins with, if it looks like one.
+/// Returns the three-character HL7 segment name at the start of `line`, or `None` if the line does not look like a
+/// segment.
 pub fn segment_name(line: &[u8]) -> Option<&[u8]> {
     let (name, rest) = trimmed(line).split_at_checked(3)?;
     let is_name = name[0].is_ascii_uppercase()
@@ -27,14 +29,14 @@ pub fn segment_name(line: &[u8]) -> Option<&[u8]> {
     (is_name && rest.first().is_some_and(u8::is_ascii_punctuation)).then_some(name)
 }
 
-/// Returns true if the bytes begin with a message header, or with that of a batch or file.
+/// Returns true if `bytes` starts with an HL7 message, batch or file header (MSH, BHS or FHS).
 pub fn is_hl7(bytes: &[u8]) -> bool {
-    // The encoding characters tell a header from a name such as MSH-10.
+    // Require an encoding character after the field separator, to distinguish a header from text such as `MSH-10`.
     let has_delimiters = trimmed(bytes).get(4).is_some_and(u8::is_ascii_punctuation);
     has_delimiters && matches!(segment_name(bytes), Some(b"MSH" | b"BHS" | b"FHS"))
 }
 
-/// Counts the messages of HL7 text; 0 for anything else.
+/// Counts the HL7 messages in `bytes`. Returns 0 if the input is not HL7.
 pub fn count(bytes: &[u8]) -> usize {
     if !is_hl7(bytes) {
         return 0;
@@ -49,7 +51,8 @@ fn is_header(line: &[u8]) -> bool {
     is_hl7(line) && segment_name(line) == Some(b"MSH")
 }
 
-/// Files that were concatenated although the first had no final line ending.
+/// Returns true if an MSH header starts in the middle of `line`. This happens when files are concatenated and the first
+/// lacks a final line ending.
 fn has_inner_header(line: &[u8]) -> bool {
     trimmed(line)
         .windows(8)
@@ -57,14 +60,15 @@ fn has_inner_header(line: &[u8]) -> bool {
         .any(|part| part == br"MSH|^~\&")
 }
 
-/// Splits text into messages whose segments end with CR. A message that already has that form keeps its bytes. Text
-/// that is not HL7 is returned as it is, for the header's parser to describe.
+/// Splits `text` into HL7 messages, and normalizes their segment terminators to CR. A message that already has that
+/// form is preserved byte for byte. Non-HL7 text is returned unchanged as one message, so that the header parser can
+/// report the error.
 pub fn split(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     if !is_hl7(text) {
         return Ok(vec![text.to_vec()]);
     }
     let mut messages: Vec<Vec<Range<usize>>> = Vec::new();
-    // In a message whose header ends with a bare CR, a line feed may be part of a field.
+    // If a message's header ends with a bare CR, line feeds in that message may be field data and do not end a segment.
     let mut start = 0;
     let mut keeps_line_feeds = false;
     for line in text.split(|byte| matches!(byte, b'\r' | b'\n')) {

@@ -1,4 +1,5 @@
-//! Warns where a rerun of a directory would not be recognized by its ids.
+//! Warns if a rerun of `ordo produce --hl7-dir` might deliver duplicates, because the interface may have forgotten the
+//! message ids.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use ordo_model::settings::{id_hours, stores_ids};
 use crate::output;
 
 pub async fn warn_of_old_files(admin: &Admin, interface: &str, files: Vec<PathBuf>) {
-    // If the cluster cannot be asked, this is the default, which is also the shortest time.
+    // If the call fails, assume the default id retention, which is also the shortest possible.
     let hours = id_hours(&config_of(admin, interface).await.unwrap_or_default());
     let ages = files
         .iter()
@@ -26,7 +27,8 @@ pub async fn warn_of_old_files(admin: &Admin, interface: &str, files: Vec<PathBu
     }
 }
 
-/// Warns if the interface stores no ids, and the input has more messages than it keeps in memory.
+/// Warns if the interface does not store message ids on disk, and the input has more messages than its in-memory
+/// deduplication window.
 pub async fn warn_beyond_window(admin: &Admin, interface: &str, sent: u64) {
     let Some(config) = config_of(admin, interface).await else {
         return;

@@ -1,11 +1,12 @@
-//! What the readers of input yield.
+//! The item type that the input readers of `ordo produce` yield.
 
 use bytes::Bytes;
 use ordo_client::Uuid;
 
-/// One message, or the reason why there is none.
+/// A unit of input: a payload with the message id (if derived from the contents), or the reason why the input is
+/// invalid.
 pub struct Item {
-    /// Number of the line, or name of the file.
+    /// Identifies the input in output and errors: a line number or a file name.
     pub label: String,
     pub message: Result<(Option<Uuid>, Bytes), String>,
 }

@@ -1,4 +1,4 @@
-//! Input with one message per line.
+//! Reads the input of `ordo produce` as one message per line.
 
 use std::io::{BufRead, Read};
 
@@ -10,7 +10,8 @@ use super::item::Item;
 use crate::input::PAYLOAD_BYTES_MAX;
 use crate::output;
 
-/// Passes each line to `give` until that returns false. With `raw`, a message is exactly the bytes between line feeds.
+/// Passes each line to `give`, until `give` returns false. With `raw`, a message is exactly the bytes between two line
+/// feeds.
 pub fn read(
     input: Box<dyn BufRead + Send>,
     raw: bool,
@@ -24,10 +25,11 @@ pub fn read(
     let mut number = 0_u64;
     let mut blank = 0_u64;
     let mut warns_of_json = !raw;
-    // A header without other segments, which is sent once the next line shows that it is a whole message.
+    // A line with only an HL7 header is held back until the next line shows whether further segments follow, which is
+    // an error.
     let mut header: Option<Item> = None;
     while let Some((bytes, has_line_feed)) = next_line(&mut input, number + 1)? {
-        // Input without any line feed may end its lines with CR.
+        // Input that has no line feed at all may use CR as its line ending.
         let ends_with_cr = !raw && number == 0 && !has_line_feed && !hl7_file::is_hl7(&bytes);
         let body = if ends_with_cr {
             bytes.strip_suffix(b"\r").unwrap_or(&bytes)
@@ -79,7 +81,8 @@ pub fn read(
     Ok(())
 }
 
-/// Reads a line without its line feed, and says whether it had one.
+/// Reads one line without its line feed. The flag is true if a line feed ended the line. Returns `None` at the end of
+/// the input.
 fn next_line(input: &mut impl BufRead, number: u64) -> Result<Option<(Vec<u8>, bool)>> {
     let mut line = Vec::new();
     let limit = PAYLOAD_BYTES_MAX as u64 + 1;
@@ -94,9 +97,9 @@ fn next_line(input: &mut impl BufRead, number: u64) -> Result<Option<(Vec<u8>, b
     Ok(Some((line, has_line_feed)))
 }
 
-/// Removes what an editor has added to a line; `None` if it is blank.
+/// Strips a leading byte order mark and trailing CRs from a line. Returns `None` if the line is blank.
 fn cleaned(line: &[u8]) -> Option<&[u8]> {
-    // Concatenated files have a byte order mark in the middle.
+    // Concatenated files may have a byte order mark at the start of any line, not only the first.
     let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
     let end = line.iter().rposition(|byte| *byte != b'\r')? + 1;
     let text = &line[..end];
@@ -106,15 +109,15 @@ fn cleaned(line: &[u8]) -> Option<&[u8]> {
     {
         return None;
     }
-    // In an HL7 message of several segments, the first CR at the end closes the last segment.
+    // In an HL7 message with several segments, keep one trailing CR, because it terminates the last segment.
     let is_segment_end = hl7_file::is_hl7(text) && text.contains(&b'\r');
     Some(&line[..line.len().min(end + usize::from(is_segment_end))])
 }
 
-/// True for the first line of an indented document, such as `{` or `{"items": [`.
+/// Returns true if `line` looks like the first line of a pretty-printed JSON document, such as `{` or `{"items": [`.
 fn is_unfinished_json(line: &[u8]) -> bool {
     match line.trim_ascii() {
-        // Documents of one line are the usual input, and are not parsed.
+        // Fast path: single-line documents are the usual input, so they are not parsed.
         [b'{', .., b'}'] | [b'[', .., b']'] => false,
         [b'{' | b'[', ..] => {
             serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())

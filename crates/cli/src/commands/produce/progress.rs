@@ -1,4 +1,4 @@
-//! Decides when a run stops before the end of its input, and says where to continue.
+//! Decides when `ordo produce` must stop before the end of its input, and tells the user where to continue.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -6,25 +6,31 @@ use ordo_client::{Admin, Message, Producer, Reason, SendError, Uuid, proto};
 
 use super::Args;
 
-/// With the answers that may come at once, this stays within the ids that one call may name.
+/// Number of messages, refused because an earlier run used their numbers, at which their ids are looked up in one call.
+/// Even with the extra refusals that may arrive in one burst, the call stays within the limit on ids per request.
 const ASKED_AT_ONCE: usize = 1_000;
 
+/// Tracks how far a run of `ordo produce` has come, and checks that a rerun under the same `--producer` name has the
+/// same input.
 pub struct Progress {
     admin: Admin,
     stops_on_refusal: bool,
-    /// True if the same input gets the same ids again.
+    /// True if message ids are deterministic (`--producer` or `--hl7-dir`), so that the same command can safely be run
+    /// again.
     is_repeatable: bool,
-    /// The last number that earlier runs have used under this producer name.
+    /// The highest message number that earlier runs used under this producer name, or 0 if none.
     used: u64,
-    /// The interface's limit, if a refusal must leave its number for the repaired message.
+    /// The interface's payload size limit. Set only for numbered runs with `--stop-on-refusal`, where an oversized
+    /// message must not use up its number.
     payload_bytes_max: Option<u32>,
-    /// The label of the last message that was sent; empty before the first.
+    /// The label of the last message that was sent, or empty if none has been sent.
     pub last_sent: String,
-    /// True once a message was recognized as a repeat.
+    /// True once the cluster has reported any message of this run as a duplicate.
     pub has_repeats: bool,
-    /// The labels and ids of messages that were refused because their numbers are used.
+    /// The labels and ids of messages that were refused because an earlier run used their numbers. Each is either a
+    /// duplicate too old to be recognized, or different input.
     doubtful: Vec<(String, Uuid)>,
-    /// Why nothing more is sent.
+    /// The reason why the run must stop sending, or `None` while it may continue.
     pub stop: Option<String>,
 }
 
@@ -43,7 +49,8 @@ impl Progress {
         }
     }
 
-    /// Reads what a numbered run has to know first.
+    /// If the run numbers its messages (`--producer`), fetches the last number used under that name, and with
+    /// `--stop-on-refusal` also the payload size limit.
     pub async fn ask_cluster(&mut self, args: &Args) -> Result<()> {
         if args.producer.is_empty() {
             return Ok(());
@@ -59,7 +66,8 @@ impl Progress {
         Ok(())
     }
 
-    /// Returns true for the number that has to wait until all used ones are answered.
+    /// Returns true if `number` is the first that no earlier run has used. That message must wait until all earlier
+    /// messages are answered, so that nothing is stored if the input differs from the earlier run's.
     pub const fn is_first_unused(&self, number: u64) -> bool {
         number == self.used + 1
     }
@@ -71,14 +79,16 @@ impl Progress {
                 .is_some_and(|limit| payload_bytes > limit as usize)
     }
 
-    /// Makes the key count among a numbered message's contents, so that the same line for another patient is other input.
+    /// Includes the key in the digest by which a numbered message is deduplicated, so that the same payload with
+    /// another key (such as another patient) counts as different input.
     pub async fn with_key_compared(
         &self,
         producer: &Producer,
         interface: &str,
         message: Message,
     ) -> Message {
-        // Versions before 0.6 left the key out, and a rerun of their input is still a repeat. A used number stores nothing.
+        // Versions before 0.6 left the key out of the digest, and a rerun of their input must still count as a
+        // duplicate, so try the old digest first. This is safe, because a send with a used number stores nothing.
         if message.producer_sequence <= Some(self.used)
             && producer.send(interface, message.clone()).await.is_ok()
         {
@@ -101,14 +111,16 @@ impl Progress {
         message.known_by(&contents)
     }
 
-    /// Takes the cluster's refusal of a message.
+    /// Handles a failed send, and decides whether the run must stop. A refusal of a number that an earlier run used may
+    /// show that the input has changed.
     pub fn answered_with(&mut self, label: &str, number: u64, message_id: Uuid, error: &SendError) {
         let reason = match error {
             SendError::Refused(refusal) if number <= self.used => refusal.reason,
             _ => return self.refused(label),
         };
         match reason {
-            // This one may be merely old, whereas the last number's message is never forgotten.
+            // A message before the last used number may just be too old to be recognized, so queue its id for a lookup.
+            // The cluster never forgets the last number's message, so a refusal there proves that the input differs.
             Reason::ProducerSequenceUsed if number < self.used => {
                 if self.stops_on_refusal && self.has_repeats {
                     self.stop_at_other_input(label);
@@ -118,7 +130,8 @@ impl Progress {
             Reason::ProducerSequenceUsed | Reason::ConflictingPayload => {
                 self.stop_at_other_input(label)
             }
-            // The earlier run was refused here too, so only the numbers before it show whether the input is the same.
+            // The earlier run was refused at this number too, so only duplicates at earlier numbers can show that the
+            // input is the same. Stop if there were none, or with `--stop-on-refusal`.
             Reason::InvalidField | Reason::TooLarge
                 if !self.has_repeats || self.stops_on_refusal =>
             {
@@ -131,8 +144,9 @@ impl Progress {
         }
     }
 
-    /// Asks whether the doubtful messages are old, or differ from what is stored under their ids. Unless `is_due`, it
-    /// waits until there are enough for a call.
+    /// Looks up the ids of the messages that were refused because an earlier run used their numbers. If the cluster
+    /// still knows an id, the refusal was due to different contents and not to age, so the run stops. Unless `is_due`,
+    /// does nothing until a full batch has accumulated.
     pub async fn check_doubtful(&mut self, interface: &str, is_due: bool) -> Result<()> {
         if self.doubtful.is_empty() || !is_due && self.doubtful.len() < ASKED_AT_ONCE {
             return Ok(());
@@ -148,7 +162,7 @@ impl Progress {
         };
         let answer = match self.admin.get_ownership(vec![query]).await {
             Ok(answer) => answer,
-            // A cluster below feature level 4 lacks the call, and stores no ids either.
+            // Below feature level 4 the call is unavailable, but the cluster also stores no ids to check against.
             Err(error) if error.refusal().reason == Reason::FeatureLevel => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -169,7 +183,8 @@ impl Progress {
         ));
     }
 
-    /// Takes a refusal that says nothing about earlier runs.
+    /// Handles an ordinary refusal, which reveals nothing about earlier runs. Stops the run if `--stop-on-refusal` is
+    /// set.
     pub fn refused(&mut self, label: &str) {
         if self.stops_on_refusal {
             let next = if self.is_repeatable {
@@ -183,7 +198,8 @@ impl Progress {
         }
     }
 
-    /// The advice after an interruption, given the label of the first unanswered message and their number.
+    /// Tells the user how to continue after an interrupt. `unanswered` holds the label of the first unanswered message
+    /// and the count of unanswered messages.
     pub fn where_to_continue(&self, unanswered: Option<(&str, usize)>) -> String {
         let last = &self.last_sent;
         let (state, next) = match unanswered {

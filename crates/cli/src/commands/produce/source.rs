@@ -1,4 +1,4 @@
-//! Where the messages come from.
+//! The input sources of `ordo produce`: lines, whole files, or a directory of HL7 files.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -14,12 +14,12 @@ use super::item::Item;
 use super::{Args, hl7_file, lines};
 use crate::{input, output};
 
-/// Largest file of HL7 messages, in bytes.
+/// Maximum size of an HL7 input file, in bytes.
 const HL7_FILE_BYTES_MAX: usize = 256 << 20;
 
-/// Source of the messages.
+/// The input of `ordo produce`.
 pub enum Source {
-    /// A stream and its name.
+    /// A stream with one message per line, and the stream's name for error messages.
     Lines(Box<dyn BufRead + Send>, String),
     Files(Vec<PathBuf>),
     Hl7(VecDeque<PathBuf>),
@@ -50,7 +50,7 @@ impl Source {
         ))
     }
 
-    /// Number of messages, if it is known in advance.
+    /// Returns the number of messages, if it is known before reading.
     pub fn count(&self) -> Option<u64> {
         match self {
             Self::Lines(..) | Self::Hl7(_) => None,
@@ -58,7 +58,7 @@ impl Source {
         }
     }
 
-    /// The HL7 files.
+    /// Returns the files of `--hl7-dir`, or an empty list for other sources.
     pub fn files(&self) -> Vec<PathBuf> {
         match self {
             Self::Hl7(files) => files.clone().into(),
@@ -66,19 +66,20 @@ impl Source {
         }
     }
 
-    /// Reads on a separate thread, a little ahead: standard input may never end.
+    /// Reads the input on a dedicated thread, which prefetches up to 64 items. The thread is detached, because a read
+    /// from standard input may block forever.
     pub fn read(self, raw: bool) -> mpsc::Receiver<Result<Item>> {
         let (found, items) = mpsc::channel(64);
         std::thread::spawn(move || {
             if let Err(error) = self.each(raw, |item| found.blocking_send(Ok(item)).is_ok()) {
-                // Fails only if the command has ended for another reason.
+                // The send fails only if the command has already ended for another reason.
                 let _ = found.blocking_send(Err(error));
             }
         });
         items
     }
 
-    /// Passes each message to `give` until that returns false.
+    /// Passes each input item to `give`, until `give` returns false.
     fn each(self, raw: bool, mut give: impl FnMut(Item) -> bool) -> Result<()> {
         match self {
             Self::Lines(input, name) => lines::read(input, raw, give).context(name)?,
@@ -111,13 +112,15 @@ fn warn_of_numeric_order(files: &[PathBuf]) {
     }
 }
 
-/// True if `first` comes first as text, but has the higher number where the names differ, as `a10` and `a2` do.
+/// Returns true if `first` sorts before `second` as text, but has the higher number where the names first differ, as
+/// with `a10` and `a2`.
 fn is_misordered(first: &Path, second: &Path) -> bool {
     fn runs(path: &Path) -> impl Iterator<Item = &[u8]> {
         let name = path.as_os_str().as_encoded_bytes();
         name.chunk_by(|left, right| left.is_ascii_digit() == right.is_ascii_digit())
     }
-    // Digits without leading zeros, after their count: this orders numbers of any length.
+    // Returns the digit count and the digits, without leading zeros. Comparing these pairs orders numbers of any
+    // length.
     fn number(run: &[u8]) -> Option<(usize, &[u8])> {
         let digits = &run[run.iter().take_while(|byte| **byte == b'0').count()..];
         run[0].is_ascii_digit().then_some((digits.len(), digits))
@@ -178,7 +181,7 @@ fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
             }]);
         }
     };
-    // Text that begins with an ASCII character has a zero among its first bytes only in UTF-16.
+    // HL7 text starts with an ASCII character, so a zero among the first four bytes indicates UTF-16.
     let was_utf16 = bytes.iter().take(4).any(|byte| *byte == 0);
     let is_single = messages.len() == 1;
     let items = (1..).zip(messages).map(|(number, payload): (u64, _)| Item {

@@ -1,4 +1,4 @@
-//! `ordo resolve --problem`.
+//! `ordo resolve --problem`: applies one decision to all holds of a problem.
 
 use anyhow::{Error, Result, bail};
 use ordo_client::Admin;
@@ -13,9 +13,9 @@ use crate::commands::planned;
 use crate::exit::{Conflict, UsageError};
 use crate::output::{self, Output};
 
-/// Most holds in the table of a dry run.
+/// Maximum number of holds in a dry run's table.
 const SHOWN_MAX: usize = 20;
-/// Most exact reasons that it shows for each group of reasons.
+/// Maximum number of exact reasons that a dry run shows for each group of similar reasons.
 const EXACT_SHOWN_MAX: usize = 5;
 
 #[derive(Debug, clap::Args)]
@@ -40,7 +40,7 @@ pub struct Bulk {
 }
 
 impl Bulk {
-    /// Returns true if an option selects many holds.
+    /// Returns true if `--problem`, `--prefix` or `--reason-id` is given, each of which selects many holds.
     pub fn is_given(&self) -> bool {
         self.problem.is_some() || self.prefix.is_some() || self.reason_id.is_some()
     }
@@ -96,7 +96,8 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
     }
 }
 
-/// Checks how the options are combined. Clap cannot, since they may stand on either side of the decision.
+/// Validates the combination of options, and converts them to a selection and an action. clap cannot check the
+/// combination, because the options may appear before or after the subcommand.
 fn request(args: super::Args) -> Result<(HoldSelection, HoldAction), &'static str> {
     let problem = args.bulk.problem;
     let problem_id = problem.ok_or("--prefix, --reason-id and --dry-run need --problem")?;

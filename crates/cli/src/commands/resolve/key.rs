@@ -84,8 +84,8 @@ pub async fn resolve_key(
     output.done(&key_sentence(interface, &held, kind, &answer), &object)
 }
 
-/// Finds the present hold of a key. Without a destination that is the hold of a stage failure or, unless a generation
-/// identifies a particular hold, the key's only one.
+/// Finds the current hold of `key` at `destination`. Without a destination, finds the key's hold from a stage failure.
+/// If there is none and no generation was given, falls back to the key's only hold.
 pub async fn held_key(
     admin: &Admin,
     interface: &str,
@@ -120,7 +120,7 @@ pub async fn held_key(
     }
 }
 
-/// Finds the hold of a key by its generation, which is unique within the interface.
+/// Finds a key hold by its generation number, which is unique within the interface.
 pub async fn held_generation(
     admin: &Admin,
     interface: &str,
@@ -145,7 +145,7 @@ pub async fn held_generation(
     Ok(found.ok_or_else(missing)?)
 }
 
-/// Says exactly what a decision about a key did.
+/// Describes the effect of resolving a held key: what happened to the failed message, and which messages were requeued.
 pub fn key_sentence(
     interface: &str,
     held: &Held,

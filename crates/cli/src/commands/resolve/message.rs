@@ -16,20 +16,20 @@ use crate::commands::{needs_reader, planned};
 use crate::exit::{Conflict, UsageError};
 use crate::output::Output;
 
-/// A message that failed, or that the receiver of a destination refused.
+/// Identifies the message to resolve: one that failed in a stage, or that a destination's receiver rejected.
 pub struct Failed {
     /// The interface's name.
     pub interface: String,
-    /// Its sequence.
+    /// The message's sequence.
     pub sequence: u64,
-    /// Empty for one that failed in a stage.
+    /// The destination that the message blocks, or empty if the message failed in a stage.
     pub destination: String,
-    /// Its turn, or the destination's, if it is known.
+    /// The expected turn of the message, or of the destination if one is named. `None` skips the compare-and-set check.
     pub turn: Option<u32>,
 }
 
 impl Failed {
-    /// Carries out a decision and says what it did.
+    /// Applies the operator's decision to the message, and prints the result.
     pub async fn resolve(
         mut self,
         admin: &Admin,
@@ -71,7 +71,8 @@ impl Failed {
         output.done(&self.sentence(kind, &answer), &object)
     }
 
-    /// The contents after an edit. Also notes the turn, so that no concurrent change by another operator is lost.
+    /// Returns the message's contents with `edit` applied. Unless `--turn` was given, also records the turn at which
+    /// the contents were read, so that the edit cannot overwrite a concurrent change by another operator.
     async fn edited(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
         if edit.from_original {
             let selected =
@@ -102,7 +103,8 @@ impl Failed {
                 .of_dead_letter(admin, &self.interface, self.sequence, "")
                 .await;
         }
-        // If the message does not wait for the destination, the node refuses the decision and says why.
+        // If the message is not waiting at the destination, read the general version. The node then refuses the
+        // decision itself, with a clearer error.
         let destination = turn.map(|_| self.destination.clone());
         let request = ReadMessageRequest {
             interface: self.interface.clone(),
@@ -125,7 +127,7 @@ impl Failed {
         }
     }
 
-    /// Says exactly what a decision did.
+    /// Describes the effect of a decision on this message.
     pub fn sentence(&self, decision: proto::Decision, answer: &ResolveMessageResponse) -> String {
         let Self {
             interface,
