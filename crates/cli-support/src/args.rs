@@ -1,4 +1,4 @@
-//! Arguments that several commands take: the options of every command, and parsers of values.
+//! Command-line arguments that several commands share: the global options, and parsers for argument values.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -99,18 +99,19 @@ pub enum LogFormat {
 }
 
 impl Global {
-    /// Connects to the cluster that the flags, the environment or a context name.
+    /// Creates a client for the cluster that the flags, the environment or a stored context select.
     pub fn connect(&self) -> Result<Cluster> {
         self.connection()?.connect()
     }
 
-    /// Administrative calls to the cluster.
+    /// Creates a client for administrative calls, with the timeout from `--timeout`, and with `--actor` and `--why` for
+    /// the audit trail.
     pub fn admin(&self) -> Result<Admin> {
         let admin = self.connect()?.admin().timeout(self.call_timeout());
         Ok(admin.on_behalf_of(&self.actor, &self.why))
     }
 
-    /// Time limit for a call.
+    /// Returns the timeout for each request to the cluster.
     pub fn call_timeout(&self) -> Duration {
         self.timeout
     }
@@ -127,7 +128,7 @@ pub fn header(text: &str) -> Result<proto::Header, String> {
     }
 }
 
-/// Parses a time for which something is kept, in hours: `12h`, `7d`, or 0.
+/// Parses a retention period such as `12h`, `7d` or `0`, which must be a whole number of hours. Returns the hours.
 pub fn hours(text: &str) -> Result<u32, String> {
     let ms = values::span(text)?.as_millis();
     match u32::try_from(ms / 3_600_000) {
@@ -138,17 +139,17 @@ pub fn hours(text: &str) -> Result<u32, String> {
     }
 }
 
-/// Parses a size: `512`, `64k`, `16MiB`, `1GB`.
+/// Parses a size such as `512`, `64k`, `16MiB` or `1GB` into bytes.
 pub fn size(text: &str) -> Result<u64, String> {
     units::size(text).map_err(|error| error.to_string())
 }
 
-/// Parses a time span, or a number of seconds.
+/// Parses a duration. A number without a unit means seconds.
 pub fn seconds(text: &str) -> Result<Duration, String> {
     units::duration_or(text, Duration::from_secs(1)).map_err(|error| error.to_string())
 }
 
-/// Refuses a blank value, which is usually a shell variable that is not set.
+/// Refuses a blank argument, which usually comes from an unset shell variable.
 pub fn not_blank(text: &str) -> Result<String, String> {
     if text.trim().is_empty() {
         Err("the value is empty".to_owned())
@@ -164,7 +165,7 @@ fn timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Refuses a text that the audit trail would truncate.
+/// Parses the value of `--why`, and refuses a text so long that the audit trail would truncate it.
 fn why(text: &str) -> Result<String, String> {
     match text.len() {
         0..=REASON_BYTES_MAX => Ok(text.to_owned()),

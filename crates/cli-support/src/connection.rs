@@ -1,7 +1,8 @@
-//! Decides which cluster a command talks to, and with which credentials: flags, then the environment, then a context.
+//! Decides which cluster a command talks to, and with which credentials. Flags take precedence over environment
+//! variables, and those over a stored context (see `ordo context`).
 //!
-//! The environment is read here, not by the argument parser. So help pages cannot show its values, and commands that do
-//! not connect are not affected by it.
+//! The variables are read here and not by the argument parser, so that help pages cannot show their values, and
+//! commands that do not connect are unaffected by them.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -14,26 +15,28 @@ use crate::args::Global;
 use crate::contexts::{Context, ContextFile, Contexts};
 use crate::exit::UsageError;
 
-/// The variable that holds a token. Child processes that do not need it should not inherit it.
+/// The environment variable that holds an access token. Child processes that do not need the token should not inherit
+/// this variable.
 pub const TOKEN_VARIABLE: &str = "ORDO_TOKEN";
-/// The nodes of `cluster/`.
+/// The default client addresses, which match the example node configurations in `cluster/`.
 const ADDRESSES_DEFAULT: [&str; 3] = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"];
 
 /// The addresses and credentials that apply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connection {
-    /// The values from all sources together.
+    /// The addresses and credentials, merged from the flags, the environment, the stored context and the defaults.
     pub settings: Context,
-    /// Name of the context that was used.
+    /// Name of the stored context that was used, if any.
     pub context: Option<String>,
-    /// Name of the current context, if it was not used because the given addresses are not its own.
+    /// Name of the selected context, if that context was ignored because `--cluster` has an address that the context
+    /// does not list.
     pub skipped_context: Option<String>,
-    /// No node with a lower incarnation is used.
+    /// The client ignores nodes whose incarnation is lower than this.
     pub min_incarnation: u32,
 }
 
 impl Connection {
-    /// Reads the credential files and creates the client. It connects on first use.
+    /// Reads the credential files and creates the client, which connects on first use.
     pub fn connect(&self) -> Result<Cluster> {
         let builder = Cluster::builder().addresses(&self.settings.addresses);
         let builder = builder.min_incarnation(self.min_incarnation);
@@ -65,27 +68,29 @@ fn flag_of(setting: &str) -> &str {
 }
 
 impl Global {
-    /// Combines flags, environment and context. Reads the context file, but no credential file.
+    /// Resolves the connection settings from the flags, the environment and the stored context. Reads the context file,
+    /// but no credential file.
     pub fn connection(&self) -> Result<Connection> {
         self.connection_in(&Environment::of_process())
     }
 
-    /// The addresses that apply.
+    /// Returns the node addresses that the flags, the environment or the stored context select.
     pub fn addresses(&self) -> Result<Vec<String>> {
         Ok(self.connection()?.settings.addresses)
     }
 
-    /// The credentials that apply. Use them only with [`Global::addresses`].
+    /// Returns the credentials that the flags, the environment or the stored context select. Send them only to
+    /// [`Global::addresses`], because a stored context's credentials are meant for that context's cluster.
     pub fn credentials(&self) -> Result<Credentials> {
         Ok(self.connection()?.settings.credentials())
     }
 
-    /// The lowest incarnation that the flag or the environment allows.
+    /// Returns the lowest incarnation that a node may have, from `--min-incarnation` or `ORDO_MIN_INCARNATION`.
     pub fn min_incarnation(&self) -> Result<u32> {
         self.min_incarnation_in(&Environment::of_process())
     }
 
-    /// The file that holds this user's contexts.
+    /// Locates the file that holds this user's contexts.
     pub fn context_file(&self) -> Result<ContextFile> {
         let environment = Environment::of_process();
         let path = environment
@@ -97,7 +102,8 @@ impl Global {
         Ok(ContextFile::at(path.ok_or_else(missing)?))
     }
 
-    /// A context made of the flags and the environment alone, with its addresses and files checked.
+    /// Builds a context from the flags and the environment, ignoring stored contexts, and validates the addresses and
+    /// credential files.
     pub fn new_context(&self) -> Result<Context> {
         let connection = Connection {
             settings: merged(self.given(&Environment::of_process())?, Context::default()),
@@ -115,7 +121,8 @@ impl Global {
         let name = or_else(&self.context, || environment.text("ORDO_CONTEXT"))?;
         let name = name.or_else(|| contexts.current.clone());
         let stored = name.as_deref().map(|name| contexts.get(name)).transpose()?;
-        // Its credentials go to other addresses than its own only if the command line says so.
+        // A stored context's credentials are sent to addresses outside that context only if `--context` asks for it
+        // explicitly.
         let applies = |stored: &&Context| {
             let is_own = |address| stored.addresses.contains(address);
             self.context.is_some() || given.addresses.iter().all(is_own)
@@ -138,7 +145,7 @@ impl Global {
         Ok(or_else(&self.min_incarnation, variable)?.unwrap_or(incarnation::FIRST))
     }
 
-    /// What the flags say, or else the environment.
+    /// Collects the settings from the flags, falling back to the environment for each flag that is absent.
     fn given(&self, environment: &Environment) -> Result<Context> {
         let path = |flag, variable| or_else(flag, || environment.path(variable));
         let given = Context {
@@ -164,9 +171,10 @@ impl Global {
     }
 }
 
-/// Fills in what is not given from a stored context, and then from the defaults.
+/// Fills the unset fields of `given` from the `stored` context, and then from the defaults.
 fn merged(mut given: Context, stored: Context) -> Context {
-    // Nodes prefer a token to a certificate, so a stored token would override a given certificate.
+    // Inherit the stored token only if no credential was given, because nodes would prefer that token to a given
+    // certificate.
     if given.certificate.is_none() && given.token_file.is_none() && given.token.is_none() {
         (given.token_file, given.token) = (stored.token_file, stored.token);
     }
@@ -194,7 +202,7 @@ fn or_else<T: Clone>(
     }
 }
 
-/// Environment variables, which tests replace.
+/// A snapshot of the environment variables as (name, value) pairs, so that tests can supply their own.
 struct Environment(Vec<(OsString, OsString)>);
 
 impl Environment {
@@ -207,7 +215,7 @@ impl Environment {
         found.map(|(_, value)| value)
     }
 
-    /// An empty value is refused: it usually comes from a shell variable that is not set.
+    /// Reads a variable as a path. A blank value is an error, because it usually comes from an unset shell variable.
     fn path(&self, name: &str) -> Result<Option<PathBuf>> {
         match self.raw(name) {
             Some(value) if value.as_encoded_bytes().trim_ascii().is_empty() => {
@@ -259,7 +267,8 @@ impl Environment {
     }
 
     fn contexts(&self) -> Result<Contexts> {
-        // A service account often cannot enter the directory that HOME names, and has no contexts.
+        // A service account often cannot enter the directory in `HOME`. Treat that as having no contexts, not as an
+        // error.
         let default = || self.default_contexts().filter(|path| path.exists());
         let path = self.path("ORDO_CONTEXTS")?.or_else(default);
         path.map_or_else(

@@ -1,4 +1,4 @@
-//! Contexts: the addresses and credentials of clusters, stored under names in one TOML file.
+//! Contexts: named sets of cluster addresses and credentials, stored in one TOML file per user.
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
@@ -19,42 +19,42 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Context {
-    /// Client addresses of its nodes.
+    /// Client addresses of the cluster's nodes.
     pub addresses: Vec<String>,
-    /// PEM file with the trusted CAs; turns TLS on.
+    /// PEM file with the trusted CAs. Setting this field turns TLS on.
     pub ca: Option<PathBuf>,
     /// PEM file with the client certificate.
     pub certificate: Option<PathBuf>,
-    /// PEM file with its key.
+    /// PEM file with the private key of the client certificate.
     pub key: Option<PathBuf>,
     /// Name expected in the nodes' certificates.
     pub server_name: Option<String>,
-    /// File with the token.
+    /// File that contains the access token.
     pub token_file: Option<PathBuf>,
-    /// The token itself.
+    /// An access token that is stored inline, as an alternative to `token_file`.
     #[serde(default, with = "secret", skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
 }
 
-/// The contents of the file.
+/// The contents of the context file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Contexts {
-    /// Name of the context that commands use unless they name another.
+    /// Name of the context that a command uses unless `--context` or `ORDO_CONTEXT` selects another.
     pub current: Option<String>,
     /// All contexts, by name.
     #[serde(default)]
     pub contexts: BTreeMap<String, Context>,
 }
 
-/// The file that holds the contexts. It need not exist.
+/// The location of the TOML file that holds the contexts. A missing file counts as having no contexts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContextFile {
     path: PathBuf,
 }
 
 impl Context {
-    /// Its credentials. No file is read.
+    /// Converts the context's TLS and token settings into client credentials, without reading any file.
     pub fn credentials(&self) -> Credentials {
         let mut credentials = Credentials::new();
         if let Some(ca) = &self.ca {
@@ -101,7 +101,7 @@ impl Context {
 }
 
 impl Contexts {
-    /// The context with this name.
+    /// Returns the context with this name, or a `NotFoundError`.
     pub fn get(&self, name: &str) -> Result<&Context> {
         let missing = || {
             NotFound(format!(
@@ -122,17 +122,18 @@ impl Contexts {
 }
 
 impl ContextFile {
-    /// The file at `path`.
+    /// Refers to the context file at `path`, without opening it.
     pub fn at(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
     }
 
-    /// Its path.
+    /// Returns the path of the context file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Reads all contexts. Refuses a file that other users can change, or whose tokens they can read.
+    /// Reads all contexts. Refuses a file that other users can write, or that contains a token and that other users can
+    /// read.
     pub fn list(&self) -> Result<Contexts> {
         let invalid = |text: &dyn std::fmt::Display| {
             UsageError(format!("the context file {:?}: {text}", self.path))
@@ -164,8 +165,9 @@ impl ContextFile {
         .into())
     }
 
-    /// Stores a context with absolute paths. An existing one is overwritten only with `replace`. The first context
-    /// becomes the current one; returns true if this one is current.
+    /// Stores a context, with its paths made absolute. An existing context of that name is overwritten only if
+    /// `replace` is true. The first context in the file becomes the current one. Returns true if the stored context is
+    /// now current.
     pub fn add(&self, name: &str, mut context: Context, replace: bool) -> Result<bool> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if !(1..=NAME_CHARS_MAX).contains(&name.len()) || !name.chars().all(is_allowed) {
@@ -175,7 +177,7 @@ impl ContextFile {
             return Err(UsageError(text).into());
         }
         for path in context.paths_mut() {
-            // Links are kept, because secret stores rotate files by replacing them.
+            // Symbolic links are not resolved, because secret stores rotate files by replacing the links.
             *path = std::path::absolute(&*path)
                 .map_err(|error| UsageError(format!("{path:?}: {error}")))?;
         }
@@ -192,7 +194,7 @@ impl ContextFile {
         })
     }
 
-    /// Makes a context the current one.
+    /// Makes the named context the default for later commands.
     pub fn set_current(&self, name: &str) -> Result<()> {
         self.change(|all| {
             all.get(name)?;
@@ -201,7 +203,8 @@ impl ContextFile {
         })
     }
 
-    /// Removes a context. Returns true if it was the current one; none is current then.
+    /// Removes a context. Returns true if the removed context was the current one, in which case no context is current
+    /// afterwards.
     pub fn remove(&self, name: &str) -> Result<bool> {
         self.change(|all| {
             all.get(name)?;
@@ -210,10 +213,10 @@ impl ContextFile {
         })
     }
 
-    /// Changes the contexts, and replaces the file in one step.
+    /// Applies `change` to the stored contexts under a lock, and replaces the file atomically.
     fn change<T>(&self, change: impl FnOnce(&mut Contexts) -> Result<T>) -> Result<T> {
         let failed = || format!("writing the context file {:?}", self.path);
-        // If it is a link, its target is replaced.
+        // If the context file is a symbolic link, replace the link's target and keep the link.
         let path = std::fs::canonicalize(&self.path).or_else(|_| std::path::absolute(&self.path));
         let path = path.with_context(failed)?;
         let directory = path.parent().with_context(failed)?;
@@ -221,7 +224,7 @@ impl ContextFile {
             .recursive(true)
             .mode(0o700)
             .create(directory);
-        // Without the lock, one of two simultaneous changes would be lost.
+        // Lock the directory, because otherwise one of two concurrent changes would be lost.
         let lock = created
             .and_then(|()| File::open(directory))
             .with_context(failed)?;
@@ -231,7 +234,7 @@ impl ContextFile {
         let result = change(&mut all)?;
         let text = toml::to_string(&all).with_context(failed)?;
         let write = || -> std::io::Result<()> {
-            // Created with mode 0600.
+            // The temporary file is created with mode 0600, so other users can never read the tokens.
             let mut file = tempfile::NamedTempFile::new_in(directory)?;
             file.write_all(text.as_bytes())?;
             file.as_file().sync_all()?;
@@ -243,7 +246,8 @@ impl ContextFile {
     }
 }
 
-/// Describes a syntax error. The parser's own text quotes the line, which may hold a token.
+/// Describes a TOML parse error by its line number. The parser's own description would quote the line, which may hold a
+/// token.
 fn without_values(error: &toml::de::Error, text: &str) -> String {
     let before = text.bytes().take(error.span().map_or(0, |span| span.start));
     let line = 1 + before.filter(|byte| *byte == b'\n').count();

@@ -1,4 +1,4 @@
-//! Exit statuses of the command, for scripts.
+//! The exit statuses of `ordo`, by which scripts can tell kinds of failure apart.
 
 use ordo_client::{CallError, ConfigError, ConsumeError, Reason, Refusal, SendError, WorkError};
 
@@ -6,15 +6,15 @@ use ordo_client::{CallError, ConfigError, ConsumeError, Reason, Refusal, SendErr
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Exit {
-    /// The command failed. A part of it may have been done, or all of it.
+    /// A general failure. The command may have taken effect in part, or even completely.
     Failure = 1,
-    /// The command was used wrongly.
+    /// The arguments or the configuration are invalid.
     Usage = 2,
     /// The named object does not exist.
     NotFound = 3,
-    /// The request conflicts with the present state.
+    /// The request conflicts with the current state.
     Conflict = 4,
-    /// No node could do it now. It may work later, and does nothing twice then.
+    /// No node could handle the request right now. The command is safe to retry: nothing will be done twice.
     Unavailable = 5,
     /// The caller is not authenticated or lacks a role, or a TLS handshake was refused.
     Denied = 6,
@@ -25,33 +25,34 @@ pub enum Exit {
 #[error("{0}")]
 pub struct UsageError(pub String);
 
-/// The named object does not exist.
+/// An error for a command that names an object that does not exist.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NotFound(pub String);
 
-/// The command conflicts with the present state.
+/// An error for a command that conflicts with the current state.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Conflict(pub String);
 
-/// The command could not start its work now.
+/// A transient error: the command could not start its work, and can be retried.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Unavailable(pub String);
 
-/// The command stopped half-way, and would do the first half again.
+/// An error for a command that stopped partway and is not safe to retry, because a retry would repeat the completed
+/// part.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct DoneInPart {
-    /// What was done.
+    /// A description of how far the command got.
     pub text: String,
-    /// Reason why it stopped.
+    /// The error that stopped the command.
     pub source: anyhow::Error,
 }
 
 impl Exit {
-    /// Status for an error: that of the first cause that determines one.
+    /// Returns the exit status for an error. The outermost cause of a known type in the error's chain decides.
     pub fn of(error: &anyhow::Error) -> Self {
         error
             .chain()
@@ -92,7 +93,7 @@ impl Exit {
                 {
                     Self::Denied
                 }
-                // Under the same id a message may be sent again.
+                // Even if the outcome is unknown, sending the message again under the same id is safe.
                 SendError::Unsent(_) | SendError::OutcomeUnknown(_) => Self::Unavailable,
                 _ => Self::Failure,
             });
@@ -113,12 +114,12 @@ impl Exit {
         }
     }
 
-    /// Status for a node's refusal.
+    /// Returns the exit status for a node's refusal.
     pub fn of_refusal(refusal: &Refusal) -> Self {
         match refusal.reason {
             _ if refusal.is_about_credentials() => Self::Denied,
             Reason::InvalidField => Self::Usage,
-            // Another node has to answer first.
+            // A membership refusal with a retry hint is transient: the change waits for another node to respond.
             Reason::Membership if refusal.retry_after.is_some() => Self::Unavailable,
             Reason::UnknownInterface
             | Reason::UnknownStage

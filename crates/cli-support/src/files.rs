@@ -1,4 +1,4 @@
-//! Input files.
+//! Finds the HL7 input files in a directory.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::output;
 
-/// Lists the files of a directory, ordered by name, without hidden files and directories.
+/// Lists the `.hl7` files of a directory, ordered by name. Hidden entries are skipped silently, and other entries with
+/// a note on standard error. Fails if there is no `.hl7` file.
 pub fn files_of(directory: &Path) -> Result<VecDeque<PathBuf>> {
     let entries = std::fs::read_dir(directory).with_context(|| directory.display().to_string())?;
     let mut files = Vec::new();

@@ -1,4 +1,4 @@
-//! What the commands of `ordo` share with its demos and its benchmark: global arguments, contexts, output, exit
+//! Code that the commands of `ordo` share with the demos and the benchmark: global arguments, contexts, output, exit
 //! statuses, signals, and a cluster of local node processes.
 //!
 //! This crate does not depend on `ordo-node`, so that the crates built on it compile in parallel with the node.

@@ -1,7 +1,8 @@
-//! Three `ordo serve` processes in a temporary directory, for demonstrations and measurements.
+//! A local cluster of three `ordo serve` processes in a temporary directory, for demos and benchmarks.
 //!
-//! They end with this process however it ends: their standard input is a pipe of ours, and `serve --exit-with-parent`
-//! exits when it closes. Those that are to run on have no such pipe.
+//! The nodes exit with this process, even if it is killed: their standard input is a pipe from this process, and
+//! `serve --exit-with-parent` exits when that pipe closes. Nodes that are meant to outlive this process get no such
+//! pipe.
 
 mod console;
 mod node;
@@ -33,33 +34,34 @@ use self::ports::Claims;
 use crate::connection::TOKEN_VARIABLE;
 
 const COUNT: u64 = 3;
-/// Slightly more than the time that a new leader gives workers to come back before it assigns work.
+/// Slightly more than the grace period in which a new leader lets workers reconnect before it assigns work.
 const NEW_LEADER: Duration = Duration::from_millis(250);
-/// Below the range from which systems take the ports of outgoing connections: otherwise a node that is down for a while
-/// might find its port taken, even by a peer that tries to reach it.
+/// The ports for the nodes, which lie below the ephemeral port range. Otherwise a node that restarts might find its
+/// port taken by an outgoing connection, even by that of a peer that is trying to reach the node.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
-/// The command was interrupted while nodes of its own ran.
+/// An error for a command that a signal interrupted while it was running its own local cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted; stopped all processes and removed their files")]
 pub struct Interrupted;
 
-/// How nodes run.
+/// Options for a local cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
-    /// They run on after this process.
+    /// Whether the nodes keep running after this process exits.
     pub keep: bool,
-    /// Directory in which theirs is made. If not given, it is the system's one for temporary files.
+    /// The directory in which the cluster's temporary directory is created. `None` means the system's temporary
+    /// directory.
     pub within: Option<PathBuf>,
-    /// The `ordo` that they run. If not given, it is this program.
+    /// The `ordo` executable that the nodes run. `None` means the current executable.
     pub program: Option<PathBuf>,
-    /// They require roles, and TLS on the client and peer ports.
+    /// Whether the nodes require access control, and TLS on the client and peer ports.
     pub secure: bool,
-    /// Tables that are added to every node's configuration.
+    /// TOML tables that are appended to every node's configuration.
     pub tables: String,
 }
 
-/// Three nodes.
+/// A local cluster of three node processes, with their files in a temporary directory.
 pub struct Nodes {
     directory: TempDir,
     nodes: Vec<Node>,
@@ -68,16 +70,16 @@ pub struct Nodes {
     _claims: Claims,
 }
 
-/// What is left of nodes that run on.
+/// The processes and files of a local cluster that was left running.
 pub struct Left {
-    /// Their process ids.
+    /// The process ids of the nodes.
     pub pids: Vec<u32>,
-    /// The directory with their configurations, data and logs.
+    /// The directory with the nodes' configurations, data and logs.
     pub directory: PathBuf,
 }
 
 impl Nodes {
-    /// Writes the nodes' configurations. Nothing runs yet.
+    /// Chooses ports and writes the nodes' configurations, without starting any process.
     pub fn configure(setup: Setup) -> Result<Self> {
         let within = setup.within.clone().unwrap_or_else(std::env::temp_dir);
         let directory = tempfile::Builder::new()
@@ -117,18 +119,18 @@ impl Nodes {
         })
     }
 
-    /// Their CA, if they are secure.
+    /// Returns the cluster's CA and admin certificate, or `None` if the cluster runs without TLS and access control.
     pub fn security(&self) -> Option<&Security> {
         self.security.as_ref()
     }
 
-    /// The first admin's credentials; none if the nodes are not secure.
+    /// Returns the credentials of the initial admin, or empty credentials if the cluster runs without access control.
     pub fn credentials(&self) -> Credentials {
         let admin = self.security().map(Security::admin);
         admin.map(CertificateFiles::credentials).unwrap_or_default()
     }
 
-    /// Creates a client that may do everything.
+    /// Creates a client with admin rights.
     pub fn connect(&self) -> Result<Cluster> {
         self.connect_with(self.credentials())
     }
@@ -139,7 +141,7 @@ impl Nodes {
         Ok(builder.credentials(credentials).build()?)
     }
 
-    /// Addresses for clients.
+    /// Returns the client addresses of all nodes.
     pub fn addresses(&self) -> Vec<String> {
         self.nodes
             .iter()
@@ -147,13 +149,13 @@ impl Nodes {
             .collect()
     }
 
-    /// Address of one node for clients.
+    /// Returns the client address of node `id`, or an empty string if there is no such node.
     pub fn address(&self, id: u64) -> String {
         let node = self.nodes.iter().find(|node| node.id == id);
         node.map_or_else(String::new, |node| node.public.to_string())
     }
 
-    /// Addresses of the nodes' health and metrics.
+    /// Returns the addresses of the nodes' health and metrics endpoints.
     pub fn http_addresses(&self) -> Vec<String> {
         self.nodes
             .iter()
@@ -161,12 +163,12 @@ impl Nodes {
             .collect()
     }
 
-    /// Process ids of the nodes that run, in the order of their numbers.
+    /// Returns the process ids of the running nodes, ordered by node id.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(Node::pid).collect()
     }
 
-    /// Starts all nodes, forms the cluster and waits for a leader; returns its number.
+    /// Starts all nodes, initializes the cluster and waits for a leader. Returns the leader's node id.
     pub async fn start_all(&mut self, cluster: &Cluster) -> Result<u64> {
         for id in 1..=COUNT {
             self.start(id)?;
@@ -182,7 +184,8 @@ impl Nodes {
             .await
             .context("initializing the cluster")?;
         let leader = self.leader_other_than(0, cluster).await?;
-        // Whoever starts them wants to see deliveries, not elections.
+        // Wait out the new leader's grace period, so that a demo or benchmark does not see it as a delay of its first
+        // messages.
         sleep(NEW_LEADER).await;
         Ok(leader)
     }
@@ -190,8 +193,8 @@ impl Nodes {
     /// Starts a node.
     pub fn start(&mut self, id: u64) -> Result<()> {
         let mut ordo = Command::new(self.program()?);
-        // A process group of its own, so that an interrupt at the terminal reaches only this process, which then ends
-        // the nodes.
+        // The node gets a separate process group, so that Ctrl-C at the terminal reaches only this process, which then
+        // stops the nodes.
         ordo.env_remove(TOKEN_VARIABLE).process_group(0);
         if self.setup.keep {
             ordo.stdin(Stdio::null());
@@ -203,12 +206,12 @@ impl Nodes {
         Ok(())
     }
 
-    /// Waits until a node answers.
+    /// Waits until node `id` responds to status requests.
     pub async fn wait_up(&mut self, id: u64, cluster: &Cluster) -> Result<()> {
         self.node(id).wait_up(&cluster.admin()).await
     }
 
-    /// Waits until a node other than `old` claims to lead.
+    /// Waits until a node other than `old` claims to be the leader, and returns that node's id.
     pub async fn leader_other_than(&self, old: u64, cluster: &Cluster) -> Result<u64> {
         let admin = cluster.admin().timeout(Duration::from_millis(500));
         let deadline = Instant::now() + START_MAX;
@@ -249,7 +252,7 @@ impl Nodes {
         }
     }
 
-    /// Leaves the nodes running. They have to be set up for that.
+    /// Leaves the nodes running and keeps their directory. The cluster must have been configured with `keep`.
     pub fn leave(self) -> Left {
         Left {
             pids: self.pids(),
@@ -257,7 +260,7 @@ impl Nodes {
         }
     }
 
-    /// The last lines of every node that logged a problem.
+    /// Returns the last warnings, errors and panics from each node's log, as text for an error report.
     pub fn last_words(&self) -> String {
         let words = self.nodes.iter().filter_map(|node| {
             let lines = complaints(&node.output());
@@ -281,11 +284,13 @@ impl Nodes {
     }
 }
 
-/// A process with much memory takes a while to end, during which the caller's clients must go on.
+/// Kills a process on a blocking thread. A process with much memory takes a while to exit, and the caller's clients
+/// must keep running meanwhile.
 async fn kill(mut process: Process) -> std::io::Result<()> {
     spawn_blocking(move || process.kill()).await?
 }
 
+/// Returns the last 8 lines of a node's log that report a warning, an error or a panic.
 fn complaints(log: &str) -> Vec<String> {
     let mut lines: Vec<_> = log
         .lines()
@@ -300,7 +305,8 @@ fn complaints(log: &str) -> Vec<String> {
     lines
 }
 
-/// Creates an interface, also where the leader changes before it has answered.
+/// Creates an interface, and retries if the outcome is unknown, as after a leader change. A retry that finds the
+/// interface already there counts as success.
 pub async fn create_interface(admin: &Admin, name: &str, config: InterfaceConfig) -> Result<()> {
     let mut may_exist = false;
     loop {

@@ -1,4 +1,4 @@
-//! Printing results: aligned tables for people, JSON for programs.
+//! Prints the results of commands, as human-readable tables or as JSON.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -8,24 +8,24 @@ use serde::Serialize;
 
 use crate::args::OutputFormat;
 
-/// Prints results in the chosen format.
+/// Prints results in the format that `--output` selects.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     format: OutputFormat,
 }
 
 impl Output {
-    /// Prints to standard output in that format.
+    /// Creates a printer that writes to standard output in `format`.
     pub fn new(format: OutputFormat) -> Self {
         Self { format }
     }
 
-    /// Returns true if the output is for programs.
+    /// Returns true if the output format is JSON.
     pub fn is_json(self) -> bool {
         self.format == OutputFormat::Json
     }
 
-    /// Prints several objects of a kind; `nothing` is the sentence for people if there are none.
+    /// Prints `rows` as a table or a JSON array. In place of an empty table, prints the sentence `nothing`.
     pub fn rows<T: Row + Serialize>(self, rows: &[T], nothing: &str) -> Result<()> {
         if self.is_json() {
             return json(&rows, true);
@@ -37,7 +37,7 @@ impl Output {
         }
     }
 
-    /// Prints one object.
+    /// Prints one object, as a list of properties or as JSON.
     pub fn card<T: Card + Serialize>(self, card: &T) -> Result<()> {
         if self.is_json() {
             return json(card, true);
@@ -47,7 +47,7 @@ impl Output {
             .map_or(Ok(()), |below| line(&format!("\n{below}")))
     }
 
-    /// Reports an action: with a sentence for people, or an object for programs.
+    /// Reports a completed action: prints `sentence`, or `object` if the format is JSON.
     pub fn done<T: Serialize>(self, sentence: &str, object: &T) -> Result<()> {
         if self.is_json() {
             json(object, true)
@@ -56,7 +56,8 @@ impl Output {
         }
     }
 
-    /// Reports a side effect: with the result for people, on standard error for programs.
+    /// Prints a sentence about a side effect. The sentence goes to standard output, or to standard error if the format
+    /// is JSON, so that the JSON stays valid.
     pub fn remark(self, sentence: &str) -> Result<()> {
         if self.is_json() {
             note(sentence);
@@ -65,7 +66,7 @@ impl Output {
         line(&escape::one_line(sentence))
     }
 
-    /// Prints one of many objects, on a line of its own.
+    /// Prints one object of a stream as a single line of JSON.
     pub fn json_line<T: Serialize>(self, object: &T) -> Result<()> {
         json(object, false)
     }
@@ -79,11 +80,11 @@ pub fn line(text: &str) -> Result<()> {
 
 /// Prints one line to standard error, with control characters escaped.
 pub fn note(text: &str) {
-    // There is no other place to report that standard error is closed.
+    // Ignore a failed write: there is nowhere left to report that standard error is closed.
     let _ = writeln!(io::stderr().lock(), "{}", escape::one_line(text));
 }
 
-/// Prints a payload: byte for byte, unless standard output is a terminal.
+/// Prints a payload unchanged, or with control characters escaped if standard output is a terminal.
 pub fn payload(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
     if out.is_terminal() {

@@ -1,4 +1,4 @@
-//! Requests to exit.
+//! Detects requests to shut down: SIGINT, SIGTERM, and the end of standard input.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -8,10 +8,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-/// Signals within this time of one count as that one. `timeout` signals its child, and then its whole process group.
+/// Signals that follow a signal within this time are ignored as duplicates. For example, the `timeout` program signals
+/// its child, and then the whole process group.
 const SAME_WITHIN: Duration = Duration::from_millis(250);
 
-/// SIGINT and SIGTERM, which are caught from the creation of this value on.
+/// A listener for SIGINT and SIGTERM. The signals are caught from the moment this value is created.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -19,7 +20,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Starts to catch the signals.
+    /// Installs the signal handlers.
     pub fn new() -> Result<Self> {
         let listen = |kind| signal(kind).context("catching signals");
         Ok(Self {
@@ -29,14 +30,15 @@ impl Signals {
         })
     }
 
-    /// Resolves with the first signal, and again with each further one.
+    /// Waits for the next signal, ignoring duplicates of the previous one.
     pub async fn arrived(&mut self) {
         self.settled().await;
         self.next().await;
         self.ignored_until = Some(Instant::now() + SAME_WITHIN);
     }
 
-    /// Resolves once a further signal would count. Wait for this before you offer what that signal does.
+    /// Waits until the debounce period of the last signal is over. Call this before telling the user what a second
+    /// signal does, because an earlier signal would be ignored.
     pub async fn settled(&mut self) {
         if let Some(deadline) = self.ignored_until {
             while timeout_at(deadline, self.next()).await.is_ok() {}
@@ -52,18 +54,18 @@ impl Signals {
     }
 }
 
-/// Resolves when standard input ends, because the process that started this one is gone.
+/// Waits until standard input ends, which shows that the parent process has exited.
 pub async fn input_ended() {
     let (ended, wait) = oneshot::channel();
-    // A separate thread rather than one of the runtime's: a read that never returns must not delay the end of the
-    // process.
+    // Use a plain thread and not the runtime's blocking pool, because a read that never returns must not delay the exit
+    // of the process.
     std::thread::spawn(move || {
         let mut input = io::stdin().lock();
         let mut byte = [0];
         while matches!(input.read(&mut byte), Ok(1)) {}
-        // Nobody waits any more if the process exits for another reason.
+        // The receiver is gone if the process is already exiting for another reason.
         let _ = ended.send(());
     });
-    // The sender is dropped only when the thread panics, and then there is nothing left to watch.
+    // The sender is dropped without a value only if the thread panics, which is treated like the end of input.
     let _ = wait.await;
 }

@@ -1,9 +1,10 @@
-//! Text from users, made safe for a terminal, a page or a spreadsheet.
+//! Escapes untrusted text so that it is safe to show in a terminal, a web page or a spreadsheet.
 
 use std::borrow::Cow;
 
-/// Returns true for characters that a terminal acts on, that reorder the text around them, or that are invisible. The
-/// joiners U+200C and U+200D are not among them, because names in several scripts need them.
+/// Returns true for the *special* characters that this module escapes: control characters, characters that reorder the
+/// text around them, and invisible characters. The joiners U+200C and U+200D are not special, because names in several
+/// scripts need them.
 pub fn is_special(character: char) -> bool {
     character.is_control()
         || matches!(
@@ -13,22 +14,23 @@ pub fn is_special(character: char) -> bool {
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}')
 }
 
-/// Escapes every special character, so that the text stays on one line.
+/// Escapes all control, reordering and invisible characters, so that the text stays on one line.
 pub fn one_line(text: &str) -> Cow<'_, str> {
     escaped(text, &[], readable)
 }
 
-/// Escapes every special character but the line feed.
+/// Escapes all control, reordering and invisible characters except the line feed.
 pub fn lines(text: &str) -> Cow<'_, str> {
     escaped(text, &['\n'], readable)
 }
 
-/// Escapes every special character but the line feed and the tab.
+/// Escapes all control, reordering and invisible characters except the line feed and the tab.
 pub fn layout(text: &str) -> Cow<'_, str> {
     escaped(text, &['\n', '\t'], readable)
 }
 
-/// Escapes the special characters that JSON allows in strings. The value stays the same.
+/// Escapes the control, reordering and invisible characters that serialized JSON may still contain in strings. The
+/// result parses to the same value.
 pub fn json(text: &str) -> Cow<'_, str> {
     escaped(text, &['\n'], |c| format!("\\u{:04x}", u32::from(c)))
 }

@@ -6,28 +6,29 @@ use crate::escape;
 
 /// An object that prints as a row of a table.
 pub trait Row {
-    /// Headings of the columns; one that begins with `>` is aligned to the right.
+    /// The column headings. A heading that begins with `>` marks a right-aligned column.
     const HEADINGS: &'static [&'static str];
-    /// Cells of the row, one per heading.
+    /// Returns the cells of the row, one per heading.
     fn cells(&self) -> Vec<String>;
 }
 
 /// An object that prints as a list of named properties.
 pub trait Card {
-    /// Names and values in the order of printing; empty values are left out.
+    /// Returns the (name, value) pairs in the order of printing. Pairs with an empty value are not printed.
     fn properties(&self) -> Vec<(&'static str, String)>;
-    /// Text printed below the properties.
+    /// Returns optional text to print below the properties.
     fn below(&self) -> Option<String> {
         None
     }
 }
 
-/// Formats rows under headings, without lines around them.
+/// Formats rows as a table with headings and without borders.
 pub fn table<T: Row>(rows: &[T]) -> String {
     grid(T::HEADINGS, rows.iter().map(Row::cells))
 }
 
-/// Formats a table whose headings are not known in advance. One that begins with `>` is aligned to the right.
+/// Formats a table whose headings are known only at run time. A heading that begins with `>` marks a right-aligned
+/// column.
 pub fn grid(headings: &[impl AsRef<str>], rows: impl Iterator<Item = Vec<String>>) -> String {
     let headings = headings.iter().map(AsRef::as_ref);
     let mut table = Table::new();
@@ -54,7 +55,7 @@ pub fn grid(headings: &[impl AsRef<str>], rows: impl Iterator<Item = Vec<String>
     trimmed(&table.to_string())
 }
 
-/// Formats names and values, one pair per line.
+/// Formats (name, value) pairs in two aligned columns, omitting pairs with an empty value.
 pub fn properties(properties: &[(&str, String)]) -> String {
     let shown = || properties.iter().filter(|(_, value)| !value.is_empty());
     let width = shown()

@@ -1,4 +1,4 @@
-//! Values that are read and printed in the same form: keys, time spans, and what a failure does.
+//! Parses and formats values that have the same text form in input and output: keys, durations and failure policies.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use ordo_wire::v1::{FailureAction, FailurePolicy};
 
 use crate::escape;
 
-/// Begins bytes that are written in hexadecimal digits.
+/// The prefix of a value that is written in hexadecimal.
 const HEX: &str = "hex:";
 
-/// Units of time spans, in milliseconds.
+/// The units of durations, as (suffix, milliseconds), largest first.
 const UNITS: [(&str, u64); 5] = [
     ("d", 86_400_000),
     ("h", 3_600_000),
@@ -20,19 +20,19 @@ const UNITS: [(&str, u64); 5] = [
     ("ms", 1),
 ];
 
-/// Formats a key: as it is where that is printable text, otherwise as `hex:…`.
+/// Formats a key as plain text if it is printable, and otherwise as `hex:…`.
 pub fn key_text(key: &[u8]) -> String {
     text_or_hex(key, |character| !character.is_control())
 }
 
-/// Formats a key as one word of a command that is printed for an operator to run.
+/// Formats a key as one quoted shell argument, for a command that is printed for an operator to run.
 pub fn key_argument(key: &[u8]) -> String {
     shell_word(&text_or_hex(key, |character| {
         !escape::is_special(character)
     }))
 }
 
-/// Formats bytes as text where they are UTF-8 and every character `fits`, otherwise as `hex:…`.
+/// Formats bytes as plain text if they are UTF-8 and `fits` accepts every character, and otherwise as `hex:…`.
 pub fn text_or_hex(bytes: &[u8], fits: impl Fn(char) -> bool) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.starts_with(HEX) && text.chars().all(fits) => text.to_owned(),
@@ -61,18 +61,19 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
     pairs.collect()
 }
 
-/// Parses a time span with its unit: `350ms`, `2H`, `1.5h`, `1h30m`, or 0.
+/// Parses a duration with a unit, such as `350ms`, `2H`, `1.5h` or `1h30m`. Only `0` needs no unit.
 pub fn span(text: &str) -> Result<Duration, String> {
     units::duration(text).map_err(|error| error.to_string())
 }
 
-/// Converts an age to milliseconds since 1970; `None` becomes 0, which a node reads as no bound.
+/// Returns the Unix time in milliseconds that lies `age` before `now`. `None` becomes 0, which a node reads as no
+/// bound.
 pub fn ago(now: Duration, age: Option<Duration>) -> u64 {
     let ms = age.map(|age| now.saturating_sub(age).as_millis().max(1));
     ms.map_or(0, |ms| u64::try_from(ms).unwrap_or(u64::MAX))
 }
 
-/// Formats a time span exactly, as [`span`] reads it.
+/// Formats a duration in milliseconds without rounding, in the form that [`span`] parses.
 pub fn span_text(ms: u64) -> String {
     let fits = UNITS
         .iter()
@@ -83,7 +84,7 @@ pub fn span_text(ms: u64) -> String {
     )
 }
 
-/// Parses what a failure does: `skip`, `hold 2h`, `hold 2h then halt`, `halt`, `hold key`.
+/// Parses a failure policy: `skip`, `hold 2h`, `hold 2h then halt`, `halt` or `hold key`.
 pub fn on_failure(text: &str) -> Result<FailurePolicy, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let (action, hold) = match words[..] {
@@ -106,7 +107,7 @@ pub fn on_failure(text: &str) -> Result<FailurePolicy, String> {
     })
 }
 
-/// Formats what a failure does, as [`on_failure`] reads it.
+/// Formats a failure policy in the form that [`on_failure`] parses.
 pub fn on_failure_text(policy: Option<&FailurePolicy>) -> String {
     let Some(policy) = policy else {
         return "skip".to_owned();
@@ -121,13 +122,14 @@ pub fn on_failure_text(policy: Option<&FailurePolicy>) -> String {
     }
 }
 
-/// Formats a value as one word of a shell's command line.
+/// Quotes a value, if necessary, so that a shell reads it as one argument.
 pub fn shell_word(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._/:,@%+=-".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
         text.to_owned()
     } else if text.contains(escape::is_special) {
-        // Between plain quotes, the escapes with which it is shown would be another value.
+        // Special characters are printed as backslash escapes, which a shell decodes in `$'...'` but not in plain
+        // quotes.
         format!("$'{}'", text.as_bytes().escape_ascii())
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))

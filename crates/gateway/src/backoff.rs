@@ -1,11 +1,11 @@
-//! Pauses that grow while a peer stays unreachable.
+//! Exponential backoff for retries while a peer stays unreachable.
 
 use std::time::Duration;
 
 /// Longest time between two probes of a receiver by the leader's circuit breaker.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(ordo_wire::limits::PROBE_MS);
 
-/// Doubles from `min` to `max`, until [`Backoff::reset`].
+/// A pause that doubles with each failure, from `min` up to `max`, until [`Backoff::reset`] is called.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
     min: Duration,
@@ -22,22 +22,25 @@ impl Backoff {
         }
     }
 
-    /// Returns the pause after one more failure.
+    /// Counts a failure, and returns the pause before the next try.
     pub(crate) fn next(&mut self) -> Duration {
         let pause = self.after(self.failures);
         self.failures = self.failures.saturating_add(1);
         pause
     }
 
-    /// Returns the pause after `failures` earlier ones.
+    /// Returns the pause for a failure that follows `failures` earlier failures in a row.
     pub(crate) fn after(&self, failures: u32) -> Duration {
         self.min.saturating_mul(1 << failures.min(31)).min(self.max)
     }
 
-    /// Shortens a pause where the leader spaces the tries, so that it does not delay the recovery from an outage.
+    /// Shortens `pause` for a destination with a circuit breaker. The leader already paces the tries during an outage,
+    /// so a long backoff would only delay the recovery.
     ///
-    /// Each message that passes makes the leader wake others. While the receiver `answers_others`, the pause therefore
-    /// still grows: in full if the try has left an `unanswered_copy` there, and otherwise to the time between two probes.
+    /// The exception is a receiver that `answers_others`, that is, one that answers other messages while this message
+    /// keeps failing. Each of those successes makes the leader wake the waiting messages, so the pause must still grow.
+    /// It grows in full if the try may have left an `unanswered_copy` at the receiver, and otherwise up to the
+    /// breaker's probe interval.
     pub(crate) fn under_breaker(
         &self,
         pause: Duration,
@@ -53,7 +56,7 @@ impl Backoff {
         }
     }
 
-    /// Starts over after a success; returns true if there had been failures.
+    /// Resets the backoff after a success. Returns true if there had been failures.
     pub(crate) fn reset(&mut self) -> bool {
         std::mem::take(&mut self.failures) > 0
     }

@@ -1,8 +1,8 @@
-//! Checks whether the cluster can be reached, and logs it when it can't.
+//! Checks whether the gateway can reach the cluster, and logs a warning when it cannot.
 //!
-//! A gateway without a cluster, or with one that has no leader, delays its replies and delivers nothing; people looking
-//! at it must not have to guess why. So it sends a request every second that only a leader confirmed by a quorum
-//! answers. It then repeats the request with padding, since a network may pass small packets and lose large ones.
+//! Without a cluster or a leader, a gateway delays its replies and delivers nothing, and an operator should not have to
+//! guess why. So every second the gateway sends a probe request that only a leader confirmed by a quorum answers. The
+//! request is then repeated with padding, because a network may pass small packets and lose large ones.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,43 +15,46 @@ use tokio_util::sync::CancellationToken;
 use crate::denials::Denials;
 use crate::metrics::Metrics;
 
-/// Pause between requests.
+/// Pause between two probes of the cluster.
 const ASKED_EVERY: Duration = Duration::from_secs(1);
-/// Time limit for one request, which is sent to one node after the other.
+/// Timeout for one probe request, including the time to try one node after another.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
-/// The same for a request with padding, which takes longer on a slow link.
+/// Timeout for a probe request with padding, which takes longer on a slow link.
 const PADDED_ANSWERED_WITHIN: Duration = Duration::from_secs(5);
-/// More than a jumbo frame.
+/// Padding that makes a probe larger than an Ethernet jumbo frame, to reveal MTU problems.
 static PADDING: [u8; 10 << 10] = [0; 10 << 10];
 const LARGE_PACKETS_LOST: &str =
     "it answers small requests but not large ones, so check the network's MTU";
-/// Silence after which a warning is logged: longer than an election takes.
+/// Time without a response from a leader after which the gateway logs a warning and is no longer ready. An election
+/// takes less.
 const UNHEALTHY_AFTER: Duration = Duration::from_secs(5);
-/// Pause between repeated warnings.
+/// Interval at which the warning about an unreachable cluster is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// Reachability of the cluster, as this gateway sees it.
+/// Whether the gateway can reach the cluster and is authorized there, for `/readyz` and the metrics.
 pub(crate) struct ClusterHealth {
     state: Mutex<State>,
-    /// Refusals of what the configuration names. The gateway is not ready while there is one.
+    /// The cluster's authorization refusals for the interfaces and stages that the configuration names. The gateway is
+    /// not ready while such a refusal lasts.
     pub(crate) denials: Denials,
-    /// Refusals on listeners with a template. Senders choose those interfaces, and must not be able to take the
-    /// gateway out of service by naming one outside its scope.
+    /// The cluster's authorization refusals on listeners that derive the interface from each message's header. These do
+    /// not affect readiness, because a sender must not be able to take the gateway out of service by naming an
+    /// interface outside the gateway's scope.
     pub(crate) routed_denials: Denials,
 }
 
 struct State {
-    /// Time of a leader's last answer, or of the start.
+    /// When a leader last answered a probe, or when the gateway started if none has yet.
     answered_at: Instant,
-    /// A leader has answered at least once.
+    /// True if a leader has answered at least once.
     ever: bool,
-    /// Reason why the last request was not answered.
+    /// The reason why the last probe failed.
     trouble: String,
     reported_at: Option<Instant>,
     stopping: bool,
 }
 
-/// Message to log.
+/// The change in the cluster's reachability that must be logged after a probe, if any.
 #[derive(Debug, PartialEq, Eq)]
 enum HealthChange {
     Nothing,
@@ -75,7 +78,7 @@ impl ClusterHealth {
         }
     }
 
-    /// Returns an error that says what is missing if the gateway can't do its work.
+    /// Checks whether the gateway is ready to do its work. The error is a human-readable reason.
     pub(crate) fn ready(&self) -> Result<(), String> {
         self.denials.current().map_or_else(|| self.reached(), Err)
     }
@@ -91,12 +94,12 @@ impl ClusterHealth {
         }
     }
 
-    /// Marks the gateway as stopping, so that load balancers choose another.
+    /// Marks the gateway as stopping, so that `/readyz` fails and load balancers choose another gateway.
     pub(crate) fn stop(&self) {
         self.state().stopping = true;
     }
 
-    /// Records the result of a request.
+    /// Records the result of a probe, and returns what to log.
     fn note(&self, answer: Result<(), String>) -> HealthChange {
         let mut state = self.state();
         match answer {
@@ -125,7 +128,7 @@ impl ClusterHealth {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing in there can be left half changed by a panic.
+        // Ignore poisoning: a panic cannot leave the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -138,7 +141,7 @@ impl State {
     }
 }
 
-/// Sends requests for as long as the gateway runs.
+/// Probes the cluster until `end` is cancelled, and updates `health`, the metrics and the log.
 pub(crate) async fn monitor(
     health: &ClusterHealth,
     cluster: &Cluster,
@@ -176,11 +179,11 @@ pub(crate) async fn monitor(
     }
 }
 
-/// Sends a small request and a large one. An error comes with its explanation.
+/// Sends the leader a small request and then a large one. An error is paired with a human-readable explanation.
 async fn probe(health: &ClusterHealth, cluster: &Cluster) -> Result<(), (CallError, String)> {
     let ask = async |padding, limit| {
         let question = ListInterfacesRequest {
-            // No name sorts after this, so the size of the response does not depend on an interface.
+            // No name sorts after this value, so the response lists no interface and its size does not depend on any.
             after: char::MAX.to_string(),
             limit: 1,
             padding,
@@ -193,7 +196,7 @@ async fn probe(health: &ClusterHealth, cluster: &Cluster) -> Result<(), (CallErr
         let trouble = error.to_string();
         return Err((error, trouble));
     }
-    // The gateway may stop being ready while it waits.
+    // Set the reason in advance, because `/readyz` may start failing while the large request is still pending.
     LARGE_PACKETS_LOST.clone_into(&mut health.state().trouble);
     if let Err(error) = ask(Bytes::from_static(&PADDING), PADDED_ANSWERED_WITHIN).await {
         let trouble = format!("{LARGE_PACKETS_LOST}: {error}");

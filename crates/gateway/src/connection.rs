@@ -1,7 +1,8 @@
-//! Frames over a connection, with every wait bounded.
+//! Reads and writes MLLP frames on a connection, with timeouts.
 //!
-//! Not `tokio_util::codec::Framed`: a gateway must know whether a frame has begun (idle peers are patient, unfinished
-//! frames are not), and must notice that a peer is gone while a reply to it is being delayed.
+//! This does not use `tokio_util::codec::Framed`, for two reasons. The gateway must know whether a frame has begun,
+//! because an idle peer gets a much longer timeout than an unfinished frame. It must also notice that a peer has
+//! disconnected while the reply to that peer is being delayed.
 
 use std::io;
 use std::pin::pin;
@@ -18,50 +19,55 @@ use crate::mllp::{FrameError, MllpCodec, MllpError};
 
 /// Space reserved in the buffer for one read, in bytes.
 const READ_BYTES: usize = 8 * 1024;
-/// Most bytes read ahead while a reply is pending; it is done only to notice the end of the connection.
+/// Maximum number of bytes that are buffered while a reply is pending. The gateway reads then only to notice that the
+/// peer has closed the connection.
 const AHEAD_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of a frame that count as progress, and so renew its time limit.
+/// The timeout of an incoming frame restarts each time this many more bytes of the frame have arrived.
 const PROGRESS_BYTES: usize = 64 * 1024;
-/// Default for the silence after which a frame whose FS no CR follows counts as complete.
+/// Default for how long to wait for the CR that should follow a frame's end byte (FS). After that, the frame counts as
+/// complete without the CR.
 pub(crate) const FRAME_END: Duration = Duration::from_millis(250);
-/// Time for which a peer that was sent an error may go on sending before the connection is cut, and the silence
-/// after which it has stopped. If it were cut with unread bytes on our side, TCP would discard our reply; and many a
-/// sender reads that only after its last byte.
+/// Maximum time for which the gateway discards a peer's input after an error reply, before closing the connection. It
+/// closes earlier once the peer has been silent for `LINGER_SILENCE`. Closing with unread input would reset the
+/// connection and discard the reply, and many senders read the reply only after writing their last byte.
 const LINGER_MAX: Duration = Duration::from_secs(60);
 const LINGER_SILENCE: Duration = Duration::from_secs(2);
 
-/// Silence after which the system asks whether a peer is still there, and the pause between further questions. Firewalls
-/// forget idle connections without a word to either side, mostly after minutes; this also keeps them from doing so.
+/// Idle time before the first TCP keepalive probe. Firewalls drop idle connections without telling either side, usually
+/// after some minutes, and the probes also prevent that.
 const PROBED_AFTER: Duration = Duration::from_secs(30);
 const PROBED_EVERY: Duration = Duration::from_secs(10);
-/// Questions without an answer after which a peer is gone.
+/// Number of unanswered keepalive probes after which the peer counts as dead.
 const PROBES_MAX: u32 = 3;
 
-/// Has frames sent at once, and a peer noticed that is gone without a word.
+/// Sets the socket options of an MLLP connection: no Nagle delay, a small buffer for unsent bytes, and keepalive to
+/// detect a dead peer.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    // A write then ends when its bytes have left, and not when the system has buffered megabytes of them.
+    // With this limit, a write completes when nearly all its bytes are sent, not when the kernel has buffered megabytes
+    // of them.
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(16 * 1024)?;
     let probes = TcpKeepalive::new()
         .with_time(PROBED_AFTER)
         .with_interval(PROBED_EVERY)
         .with_retries(PROBES_MAX);
-    // TCP_USER_TIMEOUT would also end connections to receivers that are only slow to read. See `outbound::transit`.
+    // `TCP_USER_TIMEOUT` is not used, because it would also end connections to receivers that merely read slowly. See
+    // `outbound::transit`.
     socket.set_tcp_keepalive(&probes)
 }
 
 /// Reasons why no frame was read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
-    /// No frame began in time.
+    /// No frame began before the idle timeout.
     #[error("nothing was received within the idle timeout")]
     Idle,
-    /// A frame began and did not end in time.
+    /// A frame began, but did not end or make enough progress within this timeout.
     #[error("the MLLP frame did not end within {0:?} of its beginning")]
     Slow(Duration),
-    /// The bytes are not framed as MLLP asks.
+    /// The bytes violate MLLP's framing.
     #[error(transparent)]
     Frame(FrameError),
     /// The connection failed.
@@ -90,12 +96,12 @@ impl From<io::Error> for ReadError {
 /// Reasons why a frame was not written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
-    /// The message contains a framing byte. Nothing was written.
+    /// The message contains an MLLP framing byte, so nothing was written.
     #[error(
         "the message can't be framed: it contains the framing byte 0x{byte:02x} at byte {position}"
     )]
     Unframable { byte: u8, position: usize },
-    /// The peer did not take it in time.
+    /// The peer stopped reading, and the write made no progress for this long.
     #[error("the peer did not read the message within {0:?}")]
     Slow(Duration),
     /// The connection failed.
@@ -108,13 +114,14 @@ pub(crate) struct Connection<S> {
     stream: S,
     codec: MllpCodec,
     buffer: BytesMut,
-    /// When the current frame began or last made progress, and its size then.
+    /// When the incoming frame began or last made progress, and the number of bytes buffered at that time. `None`
+    /// between frames.
     begun: Option<(Instant, usize)>,
-    /// Time at which bytes last arrived.
+    /// When bytes last arrived.
     received_at: Instant,
-    /// Silence that ends a frame that lacks its CR.
+    /// How long to wait for the CR after a frame's end byte (FS), before the frame counts as complete without the CR.
     frame_end: Duration,
-    /// The peer has ended its side.
+    /// True if the peer has closed its sending side.
     ended: bool,
 }
 
@@ -131,21 +138,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Sets the silence that ends a frame whose FS no CR follows.
+    /// Sets how long to wait for the CR after a frame's end byte (FS), before the frame counts as complete without the
+    /// CR.
     pub(crate) fn with_frame_end(mut self, frame_end: Duration) -> Self {
         self.frame_end = frame_end;
         self
     }
 
-    /// Returns true if frames after a framing error can still be read.
+    /// Returns true if the decoder can still find the start of the next frame, so that reading can continue after a
+    /// framing error.
     pub(crate) fn is_understood(&self) -> bool {
         !self.codec.is_lost()
     }
 
-    /// Reads the next frame; `None` if the peer has ended its side between frames. Cancel-safe.
+    /// Reads the next frame. Returns `None` if the peer closed its sending side between frames. Cancel-safe.
     ///
-    /// `idle` ends the wait for a frame's beginning, `frame` bounds the time for each 64 KiB of it. After a framing error
-    /// it may be called again where the connection [is understood](Self::is_understood).
+    /// If `idle` completes before a frame begins, the read fails. `frame` is the timeout for each 64 KiB of a frame.
+    /// After a framing error, reading can continue if the connection [is in sync](Self::is_in_sync).
     pub(crate) async fn read(
         &mut self,
         idle: impl Future<Output = ()>,
@@ -192,12 +201,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Returns true if part of an unfinished frame was read.
+    /// Returns true if the buffer holds bytes of a frame that has not been returned yet.
     pub(crate) fn has_begun(&self) -> bool {
         !self.buffer.is_empty()
     }
 
-    /// Writes one frame, unless the peer takes nothing of it for `limit`.
+    /// Writes one frame. Fails if the write makes no progress for `limit`.
     pub(crate) async fn write(
         &mut self,
         payload: &[u8],
@@ -229,9 +238,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             .map_err(WriteError::Io)
     }
 
-    /// Returns once the peer has ended its side, after which it may still wait for its reply.
+    /// Waits until the peer has closed its sending side. Such a peer may still be waiting for its reply.
     ///
-    /// It has to read for this, so what it reads of the next frames is bounded; past the bound it notices nothing.
+    /// Detecting the close requires reading, so any further frames are buffered. Once that buffer reaches its limit,
+    /// the future never completes.
     pub(crate) async fn ended(&mut self) -> io::Result<()> {
         while !self.ended {
             if self.buffer.len() >= AHEAD_BYTES_MAX {
@@ -244,19 +254,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(())
     }
 
-    /// After a read error: the beginning of the frame that broke.
+    /// Returns the beginning of the frame that caused the last read error, if any of that frame was received.
     pub(crate) fn broken_frame(&mut self) -> Option<Bytes> {
         let begun = || (self.buffer.len() > 1).then(|| Bytes::copy_from_slice(&self.buffer[1..]));
         self.codec.take_rejected().or_else(begun)
     }
 
-    /// Closes the connection in the regular way.
+    /// Shuts down the sending side and closes the connection, without draining the peer's input.
     pub(crate) async fn close(mut self) {
         self.end_writing().await;
     }
 
-    /// Closes the connection while the peer is still sending, in such a way that the last reply arrives: ends our side,
-    /// then lets the peer end its own.
+    /// Closes the connection while the peer may still be sending, without losing the last reply to a TCP reset. Shuts
+    /// down the sending side, and then discards input until the peer closes or falls silent.
     pub(crate) async fn close_early(mut self) {
         if !self.end_writing().await || self.ended {
             return;
@@ -268,16 +278,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 let read = self.stream.read_buf(&mut self.buffer);
                 match timeout(LINGER_SILENCE, read).await {
                     Ok(Ok(read)) if read > 0 => {}
-                    // The peer has stopped or closed, or the connection is gone: nothing is left to wait for.
+                    // The peer has fallen silent or closed, or the connection has failed, so there is nothing more to
+                    // drain.
                     _ => return,
                 }
             }
         };
-        // Past the limit the connection is cut, which is what a time limit is for.
+        // A peer that is still sending at the timeout is cut off.
         let _ = timeout(LINGER_MAX, drain).await;
     }
 
-    /// Ends our side; returns false if that failed. TLS writes to do so, and the peer may not be reading.
+    /// Shuts down the sending side, and returns false if that failed. There is a timeout, because a TLS shutdown has to
+    /// write and the peer may not be reading.
     pub(crate) async fn end_writing(&mut self) -> bool {
         matches!(
             timeout(LINGER_SILENCE, self.stream.shutdown()).await,
@@ -286,8 +298,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
-/// Reads into `buffer`; 0 is the end. Many peers close TLS without `close_notify`, which counts as an ordinary end
-/// because MLLP's own framing reveals a truncated message. Cancel-safe.
+/// Reads into `buffer`, and returns 0 at the end of the stream. Many peers close TLS without `close_notify`. That
+/// counts as a normal end, because MLLP's own framing reveals a truncated message. Cancel-safe.
 async fn read_some(
     stream: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,

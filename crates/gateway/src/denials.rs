@@ -1,7 +1,7 @@
-//! Refusals of the gateway's credentials or roles by the cluster.
+//! Tracks *denials*: requests that the cluster refuses because of the gateway's credentials or roles.
 //!
-//! They are no fault of a message, so whatever was refused is retried, as it is without a leader. This module keeps the
-//! latest refusal for `/readyz` and logs it.
+//! A denial is not the fault of a message, so the request is retried, just as when there is no leader. This module logs
+//! the latest denial and keeps it for `/readyz`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,14 +9,16 @@ use std::time::Duration;
 use ordo_client::Refusal;
 use tokio::time::{Instant, sleep};
 
-/// Pause before a refused request of a sender is repeated.
+/// Pause before a request that the cluster denied is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Time after the retry was due for which a refusal is still reported. By then a failed retry has renewed it.
+/// How long a denial is still reported after the retry was due. A retry that is denied too renews the denial within
+/// this time.
 const REPORTED_FOR: Duration = Duration::from_secs(5);
-/// Pause between log lines.
+/// Minimum time between log lines about an ongoing denial.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// The latest refusal of one kind of request. Cheap to clone; clones share it.
+/// The cluster's latest refusal of the gateway's credentials or role, for one group of requests. Clones are cheap and
+/// share the state.
 #[derive(Clone, Default)]
 pub(crate) struct Denials(Arc<Mutex<Option<Denial>>>);
 
@@ -27,7 +29,8 @@ struct Denial {
 }
 
 impl Denials {
-    /// Returns true, and records it, if `refusal` is about the credentials. The caller retries within `pause`.
+    /// If `refusal` is about the gateway's credentials or role, records it and returns true. `pause` is the longest
+    /// time until the caller retries, which determines how long the refusal is reported.
     pub(crate) fn record(&self, refusal: &Refusal, pause: Duration) -> bool {
         if !refusal.is_about_credentials() {
             return false;
@@ -52,7 +55,8 @@ impl Denials {
         true
     }
 
-    /// Returns true after a pause if `refusal` is about the credentials, and false at once otherwise.
+    /// If `refusal` is about the gateway's credentials or role, records it, waits for the retry pause and returns true.
+    /// Otherwise returns false immediately.
     pub(crate) async fn wait_to_retry(&self, refusal: &Refusal) -> bool {
         let is_denied = self.record(refusal, RETRY_AFTER);
         if is_denied {
@@ -61,7 +65,7 @@ impl Denials {
         is_denied
     }
 
-    /// Describes the refusal, while there is one.
+    /// Describes the latest denial, or returns `None` if there is none or it has expired.
     pub(crate) fn current(&self) -> Option<String> {
         let latest = self.latest();
         let ongoing = latest

@@ -1,4 +1,4 @@
-//! A running gateway.
+//! Starts and stops a gateway, with all its listeners, senders and webhook stages.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,9 +30,10 @@ use crate::template::Template;
 use crate::tls::Tls;
 use crate::webhook::{Endpoint, Receiver, Stage};
 
-/// Name by which people recognize a gateway's consumer and workers.
+/// The name under which the cluster shows a gateway's consumer and workers to operators.
 pub(crate) const NAME: &str = "gateway";
-/// Most bytes in flight from an address for many interfaces: the shares of 256 of them.
+/// Maximum number of bytes in the producer queue of a listener that serves many interfaces. This is enough for 256
+/// interfaces to use their full share.
 const MANY_BYTES_MAX: usize = 256 * SHARE_BYTES;
 
 /// Reasons why a gateway can't start.
@@ -42,40 +43,41 @@ pub enum StartError {
     /// The configuration contains invalid values.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// It can't listen on an address.
+    /// The address of an MLLP listener could not be bound.
     #[error("interface {interface}: can't listen on {address}: {error}")]
     Listen {
-        /// Interface, or template, of that address.
+        /// The listener's interface name, or its template for interface names.
         interface: String,
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// Cause.
+        /// The error from the operating system.
         error: std::io::Error,
     },
     /// The state directory can't be used.
     #[error("state: can't use {}: {error}", directory.display())]
     State {
-        /// The directory.
+        /// The configured state directory.
         directory: PathBuf,
-        /// Cause.
+        /// The error from the operating system.
         error: std::io::Error,
     },
-    /// It can't listen on the address for `/healthz`, `/readyz` and `/metrics`.
+    /// The address for `/healthz`, `/readyz` and `/metrics` could not be bound.
     #[error("http: can't listen on {address}: {error}")]
     Http {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// Cause.
+        /// The error from the operating system.
         error: std::io::Error,
     },
-    /// The pools would take the file descriptors that senders and the cluster need.
+    /// The connection pools to receivers would leave too few file descriptors for inbound connections and for the
+    /// cluster.
     #[error(
         "send.connections is {pooled} in all; allowed: {available} with this limit of file descriptors (ulimit -n)"
     )]
     Descriptors {
-        /// Connections of all pools.
+        /// The total size of all configured connection pools.
         pooled: usize,
-        /// Descriptors that are left for them.
+        /// The number of file descriptors that are available for the pools.
         available: usize,
     },
     /// The client library rejects a setting.
@@ -85,8 +87,8 @@ pub enum StartError {
 
 /// A running gateway: MLLP listeners that feed interfaces, and senders that deliver to receivers.
 ///
-/// Dropped without [`Gateway::shutdown`], it stops at once: what is in flight is cut off, and sent again later by
-/// whoever had no answer.
+/// A gateway that is dropped without [`Gateway::shutdown`] stops immediately. Messages in flight are aborted, and the
+/// sending system or the cluster, having had no answer, sends them again later.
 pub struct Gateway {
     listening: Vec<SocketAddr>,
     http: Option<SocketAddr>,
@@ -97,22 +99,22 @@ pub struct Gateway {
     consumer: Option<Arc<Consumer>>,
     shutdown_max: std::time::Duration,
     tasks: TaskTracker,
-    /// Ends the taking of new connections, frames and deliveries.
+    /// Begins a graceful shutdown: no new connections, frames or deliveries are accepted.
     stop: CancellationToken,
-    /// Ends all waiting.
+    /// Aborts the work in flight, when the graceful shutdown has timed out or the gateway is dropped.
     abort: CancellationToken,
-    /// Ends the HTTP pages and the checks of the cluster.
+    /// Stops the background tasks, such as the HTTP endpoints and the cluster probes, when the gateway is dropped.
     ended: CancellationToken,
 }
 
 impl Gateway {
-    /// Binds every address of `config` and starts. An unreachable cluster is not an error: replies are delayed until it
-    /// can be reached.
+    /// Binds every address of `config` and starts the gateway. An unreachable cluster is not an error: replies are
+    /// delayed until the cluster can be reached.
     ///
     /// # Errors
-    /// The configuration contains invalid values or names an unusable file, or it can't listen on an address. Then
-    /// nothing runs.
-    #[inline(never)] // and boxed, so that it is compiled here: see the release profile in Cargo.toml
+    /// The configuration contains invalid values or names an unusable file, or an address cannot be bound. After an
+    /// error, nothing is running.
+    #[inline(never)] // and boxed, so that the future is compiled in this crate: see Cargo.toml's release profile
     pub fn start(
         config: GatewayConfig,
         cluster: &Cluster,
@@ -120,7 +122,7 @@ impl Gateway {
         Self::start_with(config, cluster, Arc::new(SystemSockets))
     }
 
-    /// [`Gateway::start`] with other sockets, for simulations.
+    /// Starts a gateway like [`Gateway::start`], but on the given sockets. Simulations use this.
     ///
     /// # Errors
     /// See [`Gateway::start`].
@@ -241,7 +243,8 @@ impl Gateway {
             let mut numbers: Option<Box<dyn Numbers>> = None;
             if messages.sequence_numbers {
                 numbers = Some(Box::new(cluster.admin()));
-                // Where they begin again, a repetition comes under another number.
+                // Ignore MSH-13 when detecting duplicates: after a sender resets its numbering, it resends a message
+                // under another number.
                 messages.ignored.push(FieldName {
                     segment: "MSH".to_owned(),
                     number: 13,
@@ -291,7 +294,8 @@ impl Gateway {
         Ok(gateway)
     }
 
-    /// Opens the way to the cluster for the messages of a listening address.
+    /// Starts the producer of a listener, and creates the router that finds the interface for each of the listener's
+    /// messages.
     fn router(
         &mut self,
         listen: &ListenConfig,
@@ -300,7 +304,8 @@ impl Gateway {
         let tasks = self.tasks.clone();
         let abort = self.abort.clone();
         let Ok(template) = Template::parse(&listen.interface) else {
-            // Each has its own producer, so that a paused interface can't fill the queue of another.
+            // Each listener with a fixed interface has its own producer, so that a paused interface cannot fill the
+            // queue of another.
             let producer = InterfaceProducer::builder(cluster).start()?;
             self.producers.push(producer.clone());
             let interface = listen.interface.clone();
@@ -445,21 +450,22 @@ impl Gateway {
         }
     }
 
-    /// Listening addresses, in the order of the configuration, with the actual ports in place of port 0.
+    /// Returns the addresses of the MLLP listeners in the order of the configuration, with the actual ports in place of
+    /// port 0.
     #[must_use]
     pub fn listening(&self) -> &[SocketAddr] {
         &self.listening
     }
 
-    /// Address of `/healthz`, `/readyz` and `/metrics`, if configured.
+    /// Returns the address of `/healthz`, `/readyz` and `/metrics`, if one is configured.
     #[must_use]
     pub fn http(&self) -> Option<SocketAddr> {
         self.http
     }
 
-    /// Stops: takes no new connections, frames or deliveries, lets the message in flight on every connection finish
-    /// (cutting it off after [`GatewayConfig::shutdown`]), and returns the grants.
-    /// The result is the number of late rejections that could not be stored in that time.
+    /// Shuts down gracefully. Stops accepting connections, frames and deliveries, lets the messages in flight finish
+    /// (aborting them after [`GatewayConfig::shutdown`]), and gives the grants back to the cluster. Returns the number
+    /// of late rejections that could not be stored in that time.
     pub async fn shutdown(self) -> u64 {
         let dropped_before = self.metrics.dropped_rejections();
         self.health.stop();
@@ -477,7 +483,8 @@ impl Gateway {
             consumer.close().await;
         }
         for producer in &self.producers {
-            // Nobody waits for the messages left there: they go on for a moment, and their senders send them again.
+            // Nobody waits for the messages that are still queued. They get a moment to finish, and their senders,
+            // having had no reply, will send them again.
             if timeout(CLOSE_MAX, producer.close()).await.is_err() {
                 tracing::debug!("a producer was left with messages unanswered");
             }
@@ -487,7 +494,7 @@ impl Gateway {
     }
 }
 
-/// Time that a producer may take to close once nobody waits for its answers.
+/// Timeout for closing a producer at shutdown, when no connection is waiting for the producer's responses any more.
 const CLOSE_MAX: std::time::Duration = std::time::Duration::from_millis(200);
 
 impl Drop for Gateway {

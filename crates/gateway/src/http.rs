@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz` and `/metrics` of a gateway, over HTTP/1.
+//! Serves the gateway's `/healthz`, `/readyz` and `/metrics` over HTTP/1.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use crate::cluster_health::ClusterHealth;
 use crate::metrics::Metrics;
 use crate::tls::TlsFiles;
 
-/// Most connections at once; others wait for their turn.
+/// Maximum number of concurrent HTTP connections. Further connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Sources of the pages.
+/// The state from which the HTTP handlers build their responses.
 #[derive(Clone)]
 struct AppState {
     metrics: Metrics,
@@ -28,7 +28,7 @@ struct AppState {
     files: Arc<TlsFiles>,
 }
 
-/// Serves the pages until `end` is cancelled.
+/// Serves `/healthz`, `/readyz` and `/metrics` until `end` is cancelled.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: Option<Arc<TlsPort>>,

@@ -1,39 +1,45 @@
-//! MLLP in: a listening address belongs to one interface, or finds each message's interface from its header (see
-//! [`route`]).
+//! Receives HL7 messages over MLLP. A listener either belongs to one interface, or derives each message's interface
+//! from the message's header (see [`route`]).
 //!
 //! # One message at a time
-//! A connection has one message in flight: its next frame is taken up only after the reply to the last was written.
-//! Many connections may send at once; their messages get sequences in the order in which they were handed over.
-//! A sender that asks for no replies cannot wait for that, so its connection waits for its earlier ones.
+//! A connection has one message in flight: the next frame is handled only after the reply to the previous one was
+//! written. Many connections may send at once, and their messages get sequences in the order in which they reach the
+//! producer. A sender that asks for no replies cannot wait for them to keep its order, so each of its connections waits
+//! for its earlier connections instead.
 //!
 //! # When a reply is sent
-//! An accept (AA, CA) is written only when the message is on disk on a quorum. A duplicate (same MSH-3, MSH-4, MSH-10
-//! and same bytes) is accepted again. While ingest is refused for the moment (window or backlog full, interface paused,
-//! no leader, a node near its limits) the reply is *delayed*, not an error: the producer tries again by itself, in
-//! order. The reply is delayed as well while the cluster refuses the gateway's credentials (see [`crate::denials`]).
+//! An acceptance (AA, CA) is written only once a quorum has the message on disk. A duplicate (same MSH-3, MSH-4, MSH-10
+//! and same bytes) is accepted again. A transient refusal of ingest (window or backlog full, interface paused, no
+//! leader, a node near its limits) is not an error. The reply is *delayed* while the producer retries, in order. The
+//! reply is also delayed while the cluster refuses the gateway's credentials (see [`crate::denials`]).
 //!
-//! If the sender goes away meanwhile, a message already handed to the producer goes on and may well be accepted, while
-//! one that was still waiting for space in the producer's queue is dropped, and so is one that finds no leader for a
-//! minute. Either way the sender has had no accept and sends it again; it then joins the first try if that is still
-//! under way (see [`intake`]), and is a duplicate otherwise. What asks for no accept is not sent again, and so is handed
-//! over until it is taken. A sender that only ended its side of the connection gets its reply if that comes within the
-//! time limit of a frame. Its message is dropped if it has had to wait, and a later one has overtaken it.
+//! If the sender disconnects meanwhile, a message that the producer has already queued stays queued and may well be
+//! accepted. A message that was still waiting for space in the queue is dropped, and so is one that finds no leader for
+//! a minute. Either way the sender has had no acceptance and sends the message again. The retry joins the first try if
+//! that is still in flight (see [`intake`]), and is otherwise deduplicated by the cluster. A message that asks for no
+//! acceptance would not be sent again, so the gateway keeps submitting it until the cluster takes it. A sender that has
+//! only half-closed the connection still gets a reply that comes within the frame timeout. Its message is dropped if
+//! the message has had to wait and a later message has overtaken it.
 //!
-//! With `reply_after`, the replies to a frame also wait for a stage (see [`stage_wait`]). On every listener, a duplicate
-//! is refused while its original stands finally rejected (see [`verdicts`]).
+//! With `reply_after`, the replies to a frame also wait for a stage (see [`stage_wait`]). On every listener, a
+//! duplicate is refused as long as the first copy is finally rejected (see [`verdicts`]).
 //!
 //! # Refusals
-//! A well-framed payload that is no HL7 message, or contains several where that is not configured, is rejected and the
-//! connection goes on. So is a broken frame, as long as it is clear where the next one begins: every frame gets one
-//! reply, so that a sender who counts them is not led astray. Every refusal leaves a row in the list of
-//! [`crate::refusals`], whether its sender asks for a reply or not, and may become a warning in the cluster's status
-//! (see [`troubles`]).
+//! A well-framed payload is rejected if it is not an HL7 message, or if it contains several messages and the listener
+//! is not configured for that. The connection stays open. The same holds for a malformed frame, as long as the start of
+//! the next frame is clear. Every frame gets one reply, so that a sender that counts replies stays in step. Every
+//! refusal adds a row to the list in [`crate::refusals`], whether or not the sender asks for a reply, and may become a
+//! warning in the cluster's status (see [`troubles`]).
 //!
 //! # End of a connection
-//! Framing errors after which nothing can be understood (after one error reply, where the broken frame's header is
-//! whole), a frame that does not end in time, idleness (an hour, or a second where another connection needs the place, see
-//! [`connection_limiter`]), a peer that does not take its reply. One connection more than allowed is closed at once
-//! where none of the others is idle.
+//! The gateway closes a connection in these cases:
+//! - A framing error hides the start of the next frame. One error reply is sent first if the malformed frame's header
+//!   is complete.
+//! - A frame does not end in time.
+//! - The connection has been idle for an hour, or for a second if another connection needs its slot (see
+//!   [`connection_limiter`]).
+//! - The peer does not read its reply.
+//! - The connection is new and exceeds the limit, and no other connection is idle.
 
 mod answer;
 mod arrival;
@@ -83,50 +89,53 @@ use crate::refused_frames::RefusedFrames;
 use crate::report::{PartnerCertificates, SenderTroubles};
 use crate::seams::Incoming;
 
-/// The pause after `accept` failed. Descriptors come back as connections end, not by asking at once.
+/// Pause after `accept` fails, typically for lack of file descriptors. An immediate retry would not help, because
+/// descriptors are freed only as connections end.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The pause between looks for a free slot.
+/// Interval at which a full listener polls for a free connection slot.
 const FULL_PAUSE: Duration = Duration::from_millis(2);
 
-/// Most warnings about peers logged in a [`WARNINGS_PERIOD`], for each listener. After that only their number is
-/// logged.
+/// Maximum number of warnings about peers that each listener logs in a [`WARNINGS_PERIOD`]. Further warnings are only
+/// counted, and the count is logged.
 const WARNINGS_MAX: u32 = 20;
 const WARNINGS_PERIOD: Duration = Duration::from_secs(10);
 
 /// State shared by the connections of one listening address.
 pub(crate) struct Inbound<K> {
-    /// Label for people: the interface, or the template that finds it.
+    /// The listener's name in logs and metrics: the interface name, or the template for interface names.
     pub(crate) interface: String,
     pub(crate) tls: Option<Arc<TlsPort>>,
     pub(crate) denials: Denials,
     pub(crate) limits: InboundConfig,
     pub(crate) messages: MessageConfig,
-    /// The senders' sequence numbers, where the listener looks at them.
+    /// The store of each sender's last HL7 sequence number (MSH-13). `None` unless the listener uses the sequence
+    /// number protocol.
     pub(crate) numbers: Option<Box<dyn Numbers>>,
-    /// Set if replies wait for a stage.
+    /// Delays replies until a stage has processed the messages. `None` unless the listener has `reply_after`.
     pub(crate) stage_wait: Option<Arc<StageWait>>,
     pub(crate) refusals: Refusals,
     pub(crate) refused_frames: Option<RefusedFrames>,
     pub(crate) troubles: Arc<SenderTroubles>,
     pub(crate) partners: Arc<PartnerCertificates>,
-    /// Takes application replies, if the gateway has receivers.
+    /// The queue for late HL7 replies that receivers send to this listener. `None` if the gateway has no MLLP
+    /// receivers.
     pub(crate) late: Option<LateReplies>,
-    /// Tells the cluster of messages that are too large; `None` in tests without a cluster.
+    /// The client that reports oversized messages to the cluster. `None` in tests without a cluster.
     pub(crate) admin: Option<ordo_client::Admin>,
     pub(crate) router: InterfaceRouter<K>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) metrics: Metrics,
     pub(crate) reply_ids: Arc<ReplyIds>,
     pub(crate) warnings: LogThrottle,
-    /// Ends the taking of new connections and frames.
+    /// Begins a graceful shutdown: no new connections or frames are accepted.
     pub(crate) stop: CancellationToken,
-    /// Ends all waiting.
+    /// Aborts all connections, including those that are waiting for a reply from the cluster.
     pub(crate) abort: CancellationToken,
     pub(crate) tasks: TaskTracker,
 }
 
-/// Limits the number of warnings in the log.
+/// A rate limiter for warnings in the log.
 #[derive(Default)]
 pub(crate) struct LogThrottle(Mutex<ThrottleWindow>);
 
@@ -138,7 +147,8 @@ struct ThrottleWindow {
 }
 
 impl LogThrottle {
-    /// Returns true if one more warning may be logged; at the end of a period, logs the number left out.
+    /// Returns true if another warning may be logged. The first call in a new period also logs how many warnings were
+    /// suppressed in the previous period.
     fn may_warn(&self, interface: &str) -> bool {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if window
@@ -180,7 +190,8 @@ impl<K: Sink> Inbound<K> {
                     continue;
                 }
             };
-            // A sender that gets no replies would not notice a closed connection. The system's queue keeps its order.
+            // Wait for a slot instead of closing the new connection, because a sender that asks for no replies would
+            // not notice the close. Further connections wait in the kernel's accept queue, which keeps their order.
             while self.limiter.is_full_with_unanswered() && !self.stop.is_cancelled() {
                 sleep(FULL_PAUSE).await;
             }
@@ -206,12 +217,13 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Performs the handshake, if the listener has TLS, and serves the connection.
+    /// Performs the TLS handshake if the listener has TLS, and then serves the connection.
     async fn open(&self, stream: Box<dyn Io>, peer: SocketAddr, slot: &ConnectionSlot) {
         let _open = self.metrics.connection(Direction::In, &self.interface);
         let accepted = match &self.tls {
             None => Some((stream, Session::default())),
-            // It counts as idle meanwhile, so that stalled handshakes cannot keep other senders out.
+            // The connection counts as idle during the handshake, so that stalled handshakes cannot keep other senders
+            // out.
             Some(port) => tokio::select! {
                 biased;
                 () = self.stop.cancelled() => None,
@@ -223,7 +235,7 @@ impl<K: Sink> Inbound<K> {
             return;
         };
         self.report_connection(peer, &session);
-        // The idle time begins again.
+        // Restart the idle timer, which was running during the handshake.
         slot.busy();
         let _transport = self
             .metrics
@@ -250,7 +262,8 @@ impl<K: Sink> Inbound<K> {
         loop {
             let read = tokio::select! {
                 biased;
-                // Such a sender would not send again what is left unread.
+                // At shutdown, finish a frame that has begun if the sender asks for no replies, because that sender
+                // would not resend it.
                 () = self.stop.cancelled(), if !(is_unanswered && connection.has_begun()) => break,
                 read = connection.read(slot.idle(idle_max), self.limits.frame) => read,
             };
@@ -279,7 +292,8 @@ impl<K: Sink> Inbound<K> {
                         replies = &mut answer => replies,
                         () = gone => {
                             tracing::debug!(interface, %peer, "the sender left before its reply");
-                            // One that would not have received an accept does not send the message again.
+                            // A sender that expects a reply will resend the message. One that expects none will not, so
+                            // keep submitting its message.
                             if !is_unanswered {
                                 return;
                             }
@@ -293,7 +307,8 @@ impl<K: Sink> Inbound<K> {
                     if self.warnings.may_warn(interface) {
                         tracing::warn!(interface, %peer, "closing an idle connection whose sender asks for no replies; unless it notices that, its next message can be lost: raise inbound.idle_ms and inbound.connections");
                     }
-                    // What the sender writes without noticing the close is still read, until the slot is needed.
+                    // Only half-close, so that whatever the sender writes without noticing the close is still read,
+                    // until another connection needs the slot.
                     if slot.is_given_away() || !connection.end_writing().await {
                         break;
                     }
@@ -320,7 +335,8 @@ impl<K: Sink> Inbound<K> {
         connection.close().await;
     }
 
-    /// Replies to a broken frame, if it says whom to reply to, and closes the connection.
+    /// Closes a connection after a fatal read error. A malformed frame gets an error reply first, if its header
+    /// identifies the message.
     async fn end_broken<S>(
         &self,
         mut connection: Connection<S>,
@@ -356,7 +372,7 @@ impl<K: Sink> Inbound<K> {
     }
 
     fn log_unwritten(&self, peer: SocketAddr, error: &WriteError) {
-        // The sender got no reply and sends the message again.
+        // No warning is needed: a sender that gets no reply sends the message again.
         tracing::debug!(interface = self.interface, %peer, %error, "a reply could not be written");
     }
 }

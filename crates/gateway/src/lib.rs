@@ -1,14 +1,12 @@
 //! HL7 over MLLP, in and out of Ordo.
 //!
-//! A message is carried exactly as it was received. [`mllp`] finds its frame, and [`ordo_hl7`] reads its header and
-//! builds its acknowledgement.
+//! A message is carried exactly as it was received. [`mllp`] handles the framing, and [`ordo_hl7`] reads the header and
+//! builds the acknowledgement.
 //!
-//! [`gateway`] connects both to a cluster, as described by a [`config`]: a [`Gateway`](gateway::Gateway) consists of
-//! MLLP listeners that feed interfaces and senders that deliver to receivers. It also calls HTTP endpoints, as
-//! receivers and as stages. To the cluster it is a client like any other.
+//! [`gateway`] connects both to a cluster, as described by a [`config`]: a [`Gateway`](gateway::Gateway) consists of MLLP listeners that feed interfaces and senders that deliver to receivers. The gateway also calls HTTP endpoints, as receivers and as stages. To the cluster it is a client like any other.
 //!
-//! No error, log line or `Debug` output of this crate holds message content: it is patients' data. Where a place must
-//! be named, it is named by segment and field number or by byte offset.
+//! No error, log line or `Debug` output of this crate contains message content, because that is patient data. A
+//! position in a message is given by segment and field number, or by byte offset.
 
 mod backoff;
 mod cluster_health;

@@ -1,10 +1,11 @@
-//! Metrics of a gateway, for Prometheus.
+//! The Prometheus metrics of a gateway.
 //!
-//! Interfaces are a label, and there may be 25,000 of them: the first [`INTERFACES_MAX`] with any count have a value of
-//! their own, the others share [`OTHERS`].
+//! The interface is a label, and there may be 25,000 interfaces. To bound the number of series, only the first
+//! [`INTERFACES_MAX`] interfaces with any activity get their own label value, and the rest share [`OTHERS`].
 //!
-//! `rate()` misses the event with which a series first appears, and interfaces are not known in advance. So the counters
-//! behind alerts also have a sum without labels, and other series start at 0 as soon as their labels are known.
+//! `rate()` misses the event with which a series first appears, and interfaces are not known in advance. So the
+//! counters that alerts use also have a sum without labels, and other series start at 0 as soon as their labels are
+//! known.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
@@ -21,15 +22,16 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-/// Most interfaces with a label value of their own.
+/// Maximum number of interfaces that get their own label value.
 const INTERFACES_MAX: usize = 200;
-/// Label value of all others. No interface can have this name.
+/// The label value that all interfaces beyond `INTERFACES_MAX` share. It is not a valid interface name, so it cannot
+/// collide with one.
 const OTHERS: &str = "(others)";
 
 type OfInterface = [(&'static str, Arc<str>); 1];
 type OfTwo = [(&'static str, Arc<str>); 2];
 type OfThree = [(&'static str, Arc<str>); 3];
-/// The configuration's table, such as `listen[0].tls`.
+/// A label set that names a table of the configuration file, such as `listen[0].tls`.
 type OfTable = [(&'static str, String); 1];
 type Days = Gauge<f64, AtomicU64>;
 type Histograms = Family<OfInterface, Histogram, fn() -> Histogram>;
@@ -54,7 +56,7 @@ impl Direction {
     }
 }
 
-/// All metrics. Cheap to clone; clones share their counts.
+/// A handle to all metrics of a gateway. Clones are cheap and share the values.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics(Arc<Registered>);
 
@@ -154,7 +156,7 @@ ordo_server::metrics! {
     }
 }
 
-/// The values that a label has had.
+/// The values of one label that are in use, interned by name. Their number is capped to bound the number of series.
 #[derive(Debug, Default)]
 struct LabelValues(Mutex<HashMap<String, Arc<str>>>);
 
@@ -168,7 +170,7 @@ struct Waits {
 struct Wait {
     labels: OfTwo,
     since: Instant,
-    /// End of the time for which it is counted.
+    /// When the wait stops counting toward the metric. `None` means that it counts until its guard is dropped.
     until: Option<Instant>,
 }
 
@@ -206,13 +208,14 @@ impl Metrics {
         ConnectionGauge(gauge)
     }
 
-    /// Counts a failed handshake. Tables have the same limit on label values as interfaces.
+    /// Counts a failed TLS handshake under the configuration `table`, such as `listen[0].tls`. The label `table` has
+    /// the same limit on distinct values as the label `interface`.
     pub(crate) fn handshake_failed(&self, table: &str, cause: Cause) {
         let labels = [self.table(table), ("cause", cause.label().into())];
         self.0.handshake_failures.get_or_create(&labels).inc();
     }
 
-    /// Records the state of the files that `table` names.
+    /// Records the expiry times and the reload status of the TLS files that the configuration `table` names.
     pub(crate) fn tls_files(&self, table: &str, files: &FileStatus) {
         self.table(table);
         let labels = [("table", table.to_owned())];
@@ -240,7 +243,7 @@ impl Metrics {
         self.0.credentials_refused.set(i64::from(refused));
     }
 
-    /// Counts a received frame, whatever it contains.
+    /// Counts a received frame, valid or not.
     pub(crate) fn frame(&self, interface: &str) {
         self.0
             .frames
@@ -248,24 +251,26 @@ impl Metrics {
             .inc();
     }
 
-    /// Counts a message that was not taken. `reason` is one of a few fixed values.
+    /// Counts an inbound message that was refused. `reason` is a label, and must be one of a few fixed values.
     pub(crate) fn refused(&self, interface: &str, reason: &'static str) {
         let labels = [self.interface(interface), ("reason", reason.into())];
         self.0.refusals.get_or_create(&labels).inc();
         self.0.all_refusals.inc();
     }
 
-    /// Counts a message that is refused because a stage has finally rejected it. That is no refusal of the gateway's own.
+    /// Counts a message that is refused because a stage has finally rejected it. Such messages do not count among the
+    /// gateway's own refusals.
     pub(crate) fn stage_rejection(&self, interface: &str) {
         let labels = [self.interface(interface)];
         self.0.stage_rejections.get_or_create(&labels).inc();
     }
 
+    /// Counts the close of an idle connection whose sender asks for no replies, and so may not notice the close.
     pub(crate) fn unread_close(&self) {
         self.0.unread_closes.inc();
     }
 
-    /// Counts messages whose replies were to wait for a stage.
+    /// Counts messages on a listener with `reply_after`, by the `result` of their wait for the stage.
     pub(crate) fn stage_waits(&self, result: &'static str, messages: usize) {
         let labels = [("result", result)];
         self.0
@@ -274,7 +279,7 @@ impl Metrics {
             .inc_by(messages as u64);
     }
 
-    /// Counts a message that the cluster has on disk on a quorum, `took` after its frame was read.
+    /// Counts an accepted message. `took` is the time from the end of the frame until a quorum had the message on disk.
     pub(crate) fn accepted(&self, interface: &str, took: Duration, duplicate: bool) {
         let labels = [self.interface(interface)];
         self.0
@@ -286,7 +291,8 @@ impl Metrics {
         }
     }
 
-    /// Counts a message that its receiver answered, `took` after its sending began.
+    /// Counts a message that the receiver acknowledged. `took` is the time from the start of sending until the
+    /// acknowledgement.
     pub(crate) fn acknowledged(&self, interface: &str, took: Duration) {
         self.0
             .ack_seconds
@@ -303,7 +309,8 @@ impl Metrics {
             .inc();
     }
 
-    /// Counts a receiver that could not be reached, or gave no answer.
+    /// Counts a delivery attempt in which the receiver was unreachable, did not respond or reported that it is
+    /// unavailable.
     pub(crate) fn unavailable(&self, interface: &str) {
         self.0
             .unavailable
@@ -311,7 +318,8 @@ impl Metrics {
             .inc();
     }
 
-    /// Counts a request to the endpoint of `table`, such as `send[0]`. It has no status if it got no response.
+    /// Counts a webhook request under the configuration `table`, such as `send[0]`. `status` is the HTTP status, or
+    /// `None` if there was no response.
     pub(crate) fn webhook_request(&self, table: &str, status: Option<&str>, took: Duration) {
         let table = ("table", Arc::from(table));
         let labels = [table.clone(), ("status", status.unwrap_or("none").into())];
@@ -322,7 +330,7 @@ impl Metrics {
             .observe(took.as_secs_f64());
     }
 
-    /// Counts a receiver's replies that settled nothing.
+    /// Counts replies from a receiver that were ignored because they were duplicates or matched no message.
     pub(crate) fn surplus_replies(&self, interface: &str, count: u64) {
         if count > 0 {
             self.0
@@ -332,7 +340,8 @@ impl Metrics {
         }
     }
 
-    /// Counts the reply of a receiver's application to a message that was already settled.
+    /// Counts a receiver's application reply to a message whose delivery was already answered. `code` is the reply's
+    /// MSA-1.
     pub(crate) fn late_reply(&self, interface: &str, code: &'static str) {
         let labels = [self.interface(interface), ("code", code.into())];
         self.0.late_replies.get_or_create(&labels).inc();
@@ -346,7 +355,7 @@ impl Metrics {
             .inc();
     }
 
-    /// Counts late replies for which the queue had no capacity. Returns the number of all so far.
+    /// Counts late replies that were dropped because their queue was full. Returns the total number dropped so far.
     pub(crate) fn dropped_replies(&self, acceptances: u64, rejections: u64) -> u64 {
         let add = |kind, count| {
             self.0
@@ -358,7 +367,7 @@ impl Metrics {
         add("acceptance", acceptances) + add("rejection", rejections)
     }
 
-    /// Number of late rejections that were dropped so far.
+    /// Returns the number of late rejections that were dropped so far.
     pub(crate) fn dropped_rejections(&self) -> u64 {
         self.0
             .dropped_replies
@@ -366,7 +375,7 @@ impl Metrics {
             .get()
     }
 
-    /// Counts refused frames that were stored in the cluster, and those that were not.
+    /// Counts refused frames that were stored in `inbound.refused_interface`, and those that were dropped instead.
     pub(crate) fn refused_frames(&self, stored: u64, dropped: u64) {
         for (result, count) in [("stored", stored), ("dropped", dropped)] {
             self.0
@@ -376,7 +385,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a message that its receiver took (CA) without an answer of its application in time.
+    /// Counts a message that the receiver committed (CA) without sending an application reply in time.
     pub(crate) fn unanswered(&self, interface: &str) {
         self.0
             .unanswered
@@ -392,8 +401,8 @@ impl Metrics {
             .inc();
     }
 
-    /// Measures a wait until the returned value is dropped: of a sender for its reply, or of a message for its
-    /// receiver.
+    /// Starts measuring a wait, which lasts until the returned guard is dropped. Inbound, a sender waits for a reply.
+    /// Outbound, a message waits for its receiver.
     pub(crate) fn waiting(&self, direction: Direction, interface: &str) -> Waiting {
         let labels = [direction.label(), self.interface(interface)];
         let mut waits = lock(&self.0.waiting);
@@ -412,7 +421,7 @@ impl Metrics {
         }
     }
 
-    /// Records whether a leader confirmed by a quorum has answered lately.
+    /// Records whether a leader confirmed by a quorum has responded recently.
     pub(crate) fn cluster_reached(&self, reached: bool) {
         self.0.cluster_reached.set(i64::from(reached));
     }
@@ -427,7 +436,7 @@ impl Metrics {
         text
     }
 
-    /// Updates the ages of everything that waits.
+    /// Sets the gauge `waiting_seconds` to the age of the oldest current wait for each direction and interface.
     fn look(&self) {
         let mut oldest: BTreeMap<&OfTwo, Instant> = BTreeMap::new();
         let waits = lock(&self.0.waiting);
@@ -478,7 +487,8 @@ impl Metrics {
 }
 
 impl LabelValues {
-    /// The label value for a name. `added` is called for one that is new.
+    /// Returns the label value for `name`, which is `OTHERS` if the name is new and the limit is reached. Calls `added`
+    /// when a value is used for the first time.
     fn of(&self, name: &str, added: impl FnOnce(&Arc<str>)) -> Arc<str> {
         let mut names = lock(&self.0);
         let is_full = names.len() >= INTERFACES_MAX;
@@ -495,7 +505,7 @@ impl LabelValues {
     }
 }
 
-/// Label for the reason why a message was not accepted.
+/// Returns the metric label for the reason why a message was not accepted.
 pub(crate) fn reason(error: &SendError) -> &'static str {
     match error {
         SendError::Refused(refusal) => refusal.reason.as_str_name(),
@@ -506,7 +516,7 @@ pub(crate) fn reason(error: &SendError) -> &'static str {
     }
 }
 
-/// A connection counted as open.
+/// A guard that counts a connection as open until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionGauge(Gauge);
 
@@ -516,7 +526,7 @@ impl Drop for ConnectionGauge {
     }
 }
 
-/// A wait that is being measured.
+/// A guard that keeps a wait in the gauge `waiting_seconds` until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     metrics: Metrics,
@@ -524,12 +534,12 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Stops measuring after `time`, unless the wait [goes on](Self::goes_on).
+    /// Stops counting the wait once `time` has passed, unless [`Self::keep_counting`] is called.
     pub(crate) fn ends_after(&self, time: Duration) {
         self.set_until(Some(Instant::now() + time));
     }
 
-    /// Measures until it is dropped.
+    /// Cancels an expiry set by `ends_after`, so that the wait counts until the guard is dropped.
     pub(crate) fn goes_on(&self) {
         self.set_until(None);
     }
@@ -548,7 +558,7 @@ impl Drop for Waiting {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing in there can be left half changed by a panic.
+    // Ignore poisoning: a panic cannot leave the guarded maps inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

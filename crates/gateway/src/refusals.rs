@@ -1,11 +1,10 @@
-//! List of refused messages: bounded, for people, with a file behind it if the gateway has a state directory.
+//! A bounded list of refused messages for operators, which is backed by a file if the gateway has a state directory.
 //!
-//! A sender that wants no reply, or does not read it, never learns of a refusal. So each one leaves a row here with its
-//! time, interface, sender, control id and reason. Never the message.
+//! A sender that asks for no reply, or ignores the reply, never learns of a refusal. So each refusal adds a row with
+//! the time, interface, sender, control id and reason. The message itself is never recorded here.
 //!
-//! The file is read by `ordo gateway refusals`. It is written alongside the gateway's work by a thread of its own and
-//! not synced: a crash of the machine costs the last rows of a list, not messages. Rows that arrive faster than the
-//! disk takes them are kept in memory alone.
+//! `ordo gateway refusals` reads the file. A background thread writes it without syncing, so a machine crash can lose
+//! the last rows, but no messages. Rows that arrive faster than the disk can take them are kept only in memory.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -19,27 +18,27 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use ordo_hl7::msh::printable;
 use serde::{Deserialize, Serialize};
 
-/// Most rows kept; the oldest go first.
+/// Maximum number of rows in the list of refusals. The oldest row is evicted first.
 pub const ROWS_MAX: usize = 1_000;
-/// Name of the file in the gateway's state directory: one JSON object per line.
+/// Name of the file with the list of refusals, in the gateway's state directory. Each line is one JSON object.
 pub const FILE_NAME: &str = "refusals.jsonl";
-/// Most lines in the file before it is rewritten.
+/// Number of lines at which the file is rewritten with only the newest `ROWS_MAX` rows.
 const LINES_MAX: usize = 2 * ROWS_MAX;
-/// Most rows waiting for the disk.
+/// Maximum number of rows queued for the writer thread.
 const QUEUED_MAX: usize = 256;
-/// Longest MSH-10 that HL7 allows.
+/// Length at which a recorded control id is truncated. This is the longest MSH-10 that HL7 allows.
 const CONTROL_ID_SHOWN: usize = 199;
 
-/// A message that was refused.
+/// One row in the list of refusals: when, from whom and why a message was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
     /// Time of the refusal, in milliseconds since 1970.
     pub unix_ms: u64,
-    /// The interface it was for.
+    /// The interface for which the message was meant.
     pub interface: String,
-    /// Address of its sender.
+    /// The network address of the message's sender.
     pub peer: String,
-    /// Its MSH-10 as printable ASCII, cut; empty where it has none.
+    /// The message's MSH-10 as printable ASCII, truncated if too long. Empty if the message has none.
     pub control_id: String,
     /// Reason for the refusal.
     pub reason: String,
@@ -60,7 +59,7 @@ impl Refused {
     }
 }
 
-/// The list of refusals. Cheap to clone; clones share it.
+/// The list of a gateway's latest refusals. Clones are cheap and share the list.
 #[derive(Clone)]
 pub struct Refusals(Arc<Shared>);
 
@@ -70,7 +69,7 @@ struct Shared {
 }
 
 impl Refusals {
-    /// Creates a list that ends with the process.
+    /// Creates a list that is kept only in memory.
     #[must_use]
     pub fn in_memory() -> Self {
         Self(Arc::new(Shared {
@@ -107,23 +106,23 @@ impl Refusals {
         })))
     }
 
-    /// Adds a row; never waits.
+    /// Adds a row without blocking on the disk.
     pub fn add(&self, refused: Refused) {
         if let Some(file) = &self.0.file {
-            // The queue is full: the row stays in memory only.
+            // If the writer's queue is full, the row is kept only in memory.
             let _ = file.try_send(refused.clone());
         }
         push(&mut self.rows(), refused);
     }
 
-    /// All rows, the oldest first.
+    /// Returns all rows, oldest first.
     #[must_use]
     pub fn list(&self) -> Vec<Refused> {
         self.rows().iter().cloned().collect()
     }
 
     fn rows(&self) -> MutexGuard<'_, VecDeque<Refused>> {
-        // Nothing in there can be left half changed by a panic.
+        // Ignore poisoning: a panic cannot leave the list inconsistent.
         self.0.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -135,8 +134,8 @@ fn push(rows: &mut VecDeque<Refused>, refused: Refused) {
     rows.push_back(refused);
 }
 
-/// Reads the rows in a directory, oldest first; none if there is no file. A line that was not written to its end is
-/// skipped.
+/// Reads the list of refusals from a gateway's state directory, oldest first. A missing file gives an empty list, and
+/// an incomplete line is skipped.
 ///
 /// # Errors
 /// The file can't be read.
@@ -154,13 +153,14 @@ pub fn read(directory: &Path) -> io::Result<Vec<Refused>> {
     Ok(rows)
 }
 
-/// The file, owned by its writer thread.
+/// The state of the thread that writes the list of refusals to its file.
 struct Store {
     path: PathBuf,
-    /// Rows in the file, and the number of lines they take.
+    /// The newest rows, from which the file is rewritten when it has grown too long.
     rows: VecDeque<Refused>,
+    /// The number of lines in the file, including old rows that are no longer in `rows`.
     lines: usize,
-    /// A failed write was already logged.
+    /// True if the last write failed, so that a series of failures is logged only once.
     failed: bool,
 }
 

@@ -1,8 +1,9 @@
 //! Stores refused frames, each with its reply, in the interface that `inbound.refused_interface` names.
 //!
-//! A listener only puts a frame into a bounded queue, so no reply waits for the cluster. The gateway itself filters each
-//! frame in the stage [`STAGE`], with the reason of its refusal, and acknowledges the skip markers. So the interface needs
-//! no other worker or consumer, and a list does not call a refused frame delivered.
+//! A listener only puts the frame into a bounded queue, so no reply waits for the cluster. The gateway itself acts as
+//! the interface's worker and consumer: it filters each frame in the stage [`STAGE`], with the refusal's reason, and
+//! acknowledges the resulting skip markers. So the interface needs no other client, and message listings do not show a
+//! refused frame as delivered.
 //!
 //! Receivers' rejections that match no message are stored here too.
 
@@ -20,32 +21,36 @@ use crate::gateway::{NAME, StartError};
 use crate::metrics::Metrics;
 use crate::refusals::Refused;
 
-/// The one stage of the interface.
+/// Name of the only stage of the interface for refused frames.
 const STAGE: &str = "refused";
-/// Header of a rejection that the cluster could not count. It becomes a dead letter, so that status shows it.
+/// Name of the header that marks an unmatched rejection that could not be counted in the cluster. The gateway turns
+/// such a frame into a dead letter, so that `ordo status` still shows the rejection.
 const UNCOUNTED: &str = "uncounted";
-/// Frames that wait to be stored.
+/// Maximum number of frames that are queued for storage.
 const QUEUED_MAX: usize = 256;
-/// Bytes that are stored of a frame, and of its reply.
+/// Maximum number of bytes that are stored of a refused frame. The rest is truncated.
 const FRAME_BYTES_MAX: usize = 256 << 10;
+/// Maximum number of bytes that are stored of the reply to a refused frame.
 const REPLY_BYTES_MAX: usize = 4 << 10;
-/// What a frame counts against the hourly limit beside its own bytes, for its headers and its record.
+/// Bytes that each frame is charged against the hourly limit in addition to its payload, to cover its headers and its
+/// record.
 const OVERHEAD_BYTES: usize = 1 << 10;
 const HOUR: Duration = Duration::from_secs(60 * 60);
-/// Time for storing one frame, and for those that wait when the gateway stops.
+/// Timeout for storing one frame in the cluster.
 const STORED_WITHIN: Duration = Duration::from_secs(30);
+/// Timeout at shutdown for storing the queued frames, and for closing the consumer.
 const LAST_STORED_WITHIN: Duration = Duration::from_secs(1);
-/// Pause after the cluster has refused the worker or the consumer.
+/// Pause before the worker or the consumer for refused frames is restarted after an error.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The way to that interface.
+/// A handle for queueing frames to be stored in `inbound.refused_interface`.
 #[derive(Clone)]
 pub(crate) struct RefusedFrames {
     queue: mpsc::Sender<Message>,
     metrics: Metrics,
 }
 
-/// The bytes that may still be stored in this hour.
+/// The budget that enforces `inbound.refused_bytes_per_hour`.
 struct Allowance {
     each_hour: usize,
     left: usize,
@@ -53,7 +58,7 @@ struct Allowance {
 }
 
 impl RefusedFrames {
-    /// Starts the tasks, which end after `stop`.
+    /// Starts the tasks that store, filter and acknowledge refused frames. The tasks end after `stop` is cancelled.
     pub(crate) fn start(
         cluster: &Cluster,
         interface: &str,
@@ -80,7 +85,7 @@ impl RefusedFrames {
         Ok(Self { queue, metrics })
     }
 
-    /// Queues a frame, or drops it if the queue is full.
+    /// Queues a refused frame for storage, or drops the frame if the queue is full.
     pub(crate) fn add(&self, frame: &[u8], refused: &Refused, reply: &[u8]) {
         if self
             .queue
@@ -91,7 +96,8 @@ impl RefusedFrames {
         }
     }
 
-    /// Queues a receiver's rejection that matches no message. It waits for capacity, since a backlog's come all at once.
+    /// Queues a receiver's rejection that matches no message. Waits if the queue is full, because a receiver that works
+    /// off a backlog sends its rejections in a burst. `is_counted` is true if the cluster has counted the rejection.
     pub(crate) async fn add_rejection(&self, frame: &[u8], refused: &Refused, is_counted: bool) {
         let mut message = Self::message(frame, refused, b"");
         if !is_counted {
@@ -136,7 +142,8 @@ impl Allowance {
         }
     }
 
-    /// Takes the bytes of a frame, if so many are left.
+    /// Charges a frame of `bytes` bytes against this hour's budget. Returns false, and charges nothing, if too little
+    /// is left.
     fn take(&mut self, bytes: usize) -> bool {
         if self.since.elapsed() >= HOUR {
             *self = Self::new(self.each_hour);
@@ -152,7 +159,7 @@ struct Store {
     interface: String,
     allowance: Allowance,
     metrics: Metrics,
-    /// The last frame was dropped, which has been logged.
+    /// True if the last frame could not be stored, so that a series of failures is logged only once.
     is_failing: bool,
 }
 
@@ -210,7 +217,8 @@ async fn filter(cluster: Cluster, interface: String, stop: CancellationToken) {
             match assignment.header("reason") {
                 Some(reason) if assignment.header(UNCOUNTED).is_some() => Outcome::reject(reason),
                 Some(reason) => Outcome::filter(reason),
-                // Such as an order that a template has routed here: it must not vanish.
+                // Without a `reason` header this is a real message, such as a lab order that a listener's template
+                // routed here. Make it a dead letter, so that it is not lost.
                 None => Outcome::reject(
                     "this interface is only for frames that the gateway has refused",
                 ),
@@ -230,7 +238,7 @@ async fn acknowledge(consumer: Consumer, interface: String, stop: CancellationTo
         let run = async move {
             while let Some(delivery) = subscription.next().await {
                 let delivery = delivery.map_err(|error| error.to_string())?;
-                // It may be an order: the name may be that of an interface in use.
+                // Never acknowledge a real message: the setting may mistakenly name an interface that is in use.
                 if delivery.message().is_some() {
                     let sequence = delivery.sequence();
                     return Err(format!(
@@ -243,14 +251,15 @@ async fn acknowledge(consumer: Consumer, interface: String, stop: CancellationTo
         };
         let result = stop.run_until_cancelled(run).await.unwrap_or(Ok(()));
         if !pauses_after(result, &interface, &mut logged, &stop).await {
-            // Otherwise the grant ends by its lease.
+            // If closing times out, the grant ends when its lease expires.
             let _ = timeout(LAST_STORED_WITHIN, consumer.close()).await;
             return;
         }
     }
 }
 
-/// Logs a new error and pauses. Returns false if the work is over.
+/// Handles the end of a run of the worker or the consumer. After an error, logs the error unless it equals `logged`,
+/// pauses, and returns true to retry. Returns false if the run ended normally or `stop` is cancelled.
 async fn pauses_after(
     result: Result<(), impl Display>,
     interface: &str,

@@ -1,6 +1,6 @@
-//! The periodic report that has the cluster's status show what only a gateway knows.
+//! The gateway's periodic report to the cluster, which lets `ordo status` show problems that only a gateway can see.
 //!
-//! A report repeats all current warnings, so a new leader has them within one interval.
+//! Each report repeats all current warnings, so a new leader has them within one interval.
 
 mod certificates;
 mod senders;
@@ -21,10 +21,11 @@ pub(crate) use self::certificates::PartnerCertificates;
 pub(crate) use self::senders::SenderTroubles;
 use crate::tls::TlsFiles;
 
-/// The time limit of one report, which is also the longest delay that it adds to a shutdown.
+/// Timeout for sending one report. This is also the longest delay that the final report adds to a shutdown.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Identifies a sender or a certificate, in the same way on every gateway.
+/// A hash that identifies what a warning is about, such as a sender or a certificate. Every gateway computes the same
+/// hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject(u64);
 
@@ -44,7 +45,7 @@ impl Subject {
     }
 }
 
-/// Sends a gateway's reports.
+/// Collects a gateway's warnings, and sends them to the cluster periodically.
 #[derive(Clone)]
 pub(crate) struct Report {
     pub(crate) admin: Admin,
@@ -64,7 +65,7 @@ impl Report {
         end.run_until_cancelled(repeat).await;
     }
 
-    /// Sends what has happened to senders since the last report, before the process ends.
+    /// Sends a final report at shutdown, unless there is nothing to report.
     pub(crate) async fn finish(&self) {
         let request = self.request();
         if request != ReportGatewayRequest::default() {
@@ -84,8 +85,9 @@ impl Report {
         ReportGatewayRequest { warnings, passes }
     }
 
-    /// A failure is not a warning of its own: `cluster_health` reports a cluster that is unreachable or refuses the
-    /// gateway, and older nodes do not know the call.
+    /// Sends one report, and applies the leader's response. A failure is logged only at debug level, because
+    /// `cluster_health` already warns of a cluster that is unreachable or denies the gateway, and because older nodes
+    /// do not support the call.
     async fn send(&self, request: ReportGatewayRequest) {
         match timeout(REPORTED_WITHIN, self.admin.report_gateway(request)).await {
             Ok(Ok(response)) => self.senders.take_response(&response),

@@ -1,5 +1,5 @@
-//! What a gateway takes from its machine. Simulations bring their own. Random numbers come from the cluster's client, which
-//! can be seeded.
+//! Traits for the gateway's use of the operating system's sockets, so that simulations can substitute their own. Random
+//! numbers need no trait here, because they come from the cluster client, which can be seeded.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,53 +15,55 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{connection, tcp};
 
-/// Accepted connections, each with its peer's address.
+/// A stream of accepted connections, each with the peer's address.
 pub type Incoming = BoxStream<'static, io::Result<(Box<dyn Io>, SocketAddr)>>;
 
-/// An outbound connection.
+/// An established outbound connection.
 pub struct Dialed {
-    /// The bytes in both directions.
+    /// The connection's byte stream, for reading and writing.
     pub stream: Box<dyn Io>,
-    /// The TCP connection below the stream.
+    /// Access to the TCP socket under `stream`, which remains usable after TLS has taken ownership of the stream.
     pub control: Box<dyn TcpControl>,
 }
 
-/// The TCP layer of an outbound connection.
+/// Socket-level control and status of an outbound TCP connection.
 pub trait TcpControl: Send + Sync {
-    /// Sets whether closing the socket resets the connection and discards unsent bytes, also if the process is killed.
+    /// Sets whether closing the socket resets the connection and discards unsent bytes. This applies even if the
+    /// process is killed.
     fn discard_on_close(&self, discards: bool);
-    /// The state of the bytes that were written.
+    /// Returns whether the peer's TCP has acknowledged the bytes written so far.
     fn transmission(&self) -> Transmission;
     /// Returns true if the peer has reset the connection.
     fn is_reset(&self) -> bool;
 }
 
-/// The state of the bytes that were written to a connection.
+/// Whether the peer's TCP has acknowledged the bytes that were written to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transmission {
     /// The peer's TCP has acknowledged all bytes.
     Acknowledged,
-    /// Some bytes are unacknowledged, but the peer answers. For example, its window is full.
+    /// Some bytes are unacknowledged, but the peer is responsive. For example, its receive window is full.
     Pending,
-    /// The last segment has no answer yet, and the peer has acknowledged nothing for at most this long.
+    /// The peer has not responded to the last TCP segment. The duration is an upper bound on how long the peer has
+    /// acknowledged nothing.
     Unanswered(Duration),
 }
 
-/// The sockets for MLLP.
+/// Opens the gateway's MLLP sockets. Simulations implement this trait with a simulated network.
 pub trait Sockets: Send + Sync + 'static {
-    /// Connects to a `host:port` within `limit`. An error is a reason for people.
+    /// Connects to `address`, given as `host:port`, within `limit`. The error is a human-readable reason.
     fn dial<'a>(
         &'a self,
         address: &'a str,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Dialed, String>>;
-    /// Listens, and returns the address that was bound.
+    /// Listens on `address`. Returns the stream of accepted connections, and the address that was actually bound.
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<(Incoming, SocketAddr)>>;
-    /// The limit of file descriptors.
+    /// Returns the process's limit on open file descriptors.
     fn descriptors_max(&self) -> usize;
 }
 
-/// Those of the operating system.
+/// The real sockets of the operating system.
 pub(crate) struct SystemSockets;
 
 impl Sockets for SystemSockets {

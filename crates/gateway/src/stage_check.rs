@@ -8,11 +8,12 @@ use ordo_client::{Admin, CallError, Reason};
 use crate::config::{GatewayConfig, ListenConfig, Unknown};
 use crate::template::Template;
 
-/// Most interfaces that a warning names.
+/// Maximum number of interfaces that one warning lists by name.
 const NAMED_MAX: usize = 3;
 
-/// Asks the cluster about the interfaces of each listener with `reply_after`. Returns a warning for each listener whose
-/// senders would not learn of rejections, or that could not be checked.
+/// Checks in the cluster that the interfaces of each listener with `reply_after` have that stage and can reject
+/// finally. Returns a warning for each listener whose senders would not learn of rejections, or that could not be
+/// checked.
 pub async fn warnings(config: &GatewayConfig, admin: &Admin) -> Vec<String> {
     let mut warnings = Vec::new();
     for (index, listen) in config.listen.iter().enumerate() {
@@ -49,7 +50,8 @@ pub async fn warnings(config: &GatewayConfig, admin: &Admin) -> Vec<String> {
     warnings
 }
 
-/// The existing interfaces to which a listener may send, and the one that it copies.
+/// Returns the existing interfaces to which a listener may send, and the template interface from which the listener
+/// creates new ones.
 async fn interfaces_of(listen: &ListenConfig, admin: &Admin) -> Result<Vec<Interface>, CallError> {
     let Ok(template) = Template::parse(&listen.interface) else {
         return Ok(vec![admin.get_interface(&listen.interface).await?]);
@@ -70,7 +72,8 @@ async fn interfaces_of(listen: &ListenConfig, admin: &Admin) -> Result<Vec<Inter
     Ok(interfaces)
 }
 
-/// Whether a stage or an earlier one rejects finally; `None` if the interface has no such stage.
+/// Returns whether the stage `name` or an earlier stage has `on_reject = final`. Returns `None` if the interface has no
+/// stage of that name.
 fn rejects_finally(interface: &Interface, name: &str) -> Option<bool> {
     let stages = &interface.config.as_ref()?.stages;
     let last = stages.iter().position(|stage| stage.name == name)?;

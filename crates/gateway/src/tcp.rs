@@ -1,7 +1,7 @@
-//! Asks the kernel what has become of the bytes that were written to an outbound TCP connection.
+//! Asks the kernel whether the peer has acknowledged the bytes that were written to an outbound TCP connection.
 //!
-//! TLS takes ownership of a stream, so the stream and its [`TcpControl`] share the socket. A duplicate of the socket
-//! would take a second file descriptor.
+//! TLS takes ownership of a stream, so the stream and its [`TcpControl`] share the socket through an `Arc`. Duplicating
+//! the socket would cost a second file descriptor.
 
 use std::io;
 use std::net::Shutdown;
@@ -18,7 +18,7 @@ use crate::seams::{Dialed, TcpControl, Transmission};
 
 struct SharedSocket(Arc<TcpStream>);
 
-/// Splits a socket into a stream and its control. The socket is closed when both are dropped.
+/// Splits a socket into a byte stream and a control handle. The socket is closed when both are dropped.
 pub(crate) fn split(socket: TcpStream) -> Dialed {
     let socket = Arc::new(socket);
     Dialed {
@@ -36,7 +36,7 @@ impl TcpControl for SharedSocket {
     }
 
     fn transmission(&self) -> Transmission {
-        // Without an answer from the kernel, nothing may count as acknowledged.
+        // If the kernel query fails, the bytes must not count as acknowledged.
         transmission(&self.0).unwrap_or(Transmission::Pending)
     }
 
@@ -51,7 +51,7 @@ fn transmission(socket: &TcpStream) -> io::Result<Transmission> {
     use std::os::fd::AsRawFd;
 
     let mut unacknowledged_bytes: libc::c_int = 0;
-    // SAFETY: the descriptor is open, and this request writes one `int`.
+    // SAFETY: the descriptor is open, and `TIOCOUTQ` writes exactly one `int`.
     if unsafe {
         libc::ioctl(
             socket.as_raw_fd(),
@@ -65,7 +65,7 @@ fn transmission(socket: &TcpStream) -> io::Result<Transmission> {
     if unacknowledged_bytes == 0 {
         return Ok(Transmission::Acknowledged);
     }
-    // SAFETY: the structure consists of integers.
+    // SAFETY: the structure consists only of integers, so all zeros is a valid value.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut length = size_of_val(&info) as libc::socklen_t;
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes.
@@ -82,13 +82,14 @@ fn transmission(socket: &TcpStream) -> io::Result<Transmission> {
     if result != 0 {
         return Err(io::Error::last_os_error());
     }
-    // The kernel counts timeouts until data is acknowledged, except while the window is zero. The time of the last
-    // acknowledgment would hide a loss in one direction, since the receiver's own retransmissions renew it.
+    // `tcpi_retransmits` counts retransmission timeouts until data is acknowledged, except while the window is zero.
+    // The time of the last acknowledgment alone would hide a loss in one direction, because the receiver's own
+    // retransmissions refresh that time.
     if info.tcpi_retransmits >= 2 {
         return Ok(Transmission::Unanswered(Duration::MAX));
     }
-    // A receiver with a zero window answers each probe, but the probes can be two minutes apart. So the time since its
-    // last acknowledgment counts only if the last segment, or two probes in a row, have had none.
+    // A receiver with a zero window answers each window probe, but the probes can be two minutes apart. So the time
+    // since the last acknowledgment counts only if the last segment, or two probes in a row, went unacknowledged.
     let is_segment_unanswered =
         info.tcpi_unacked > 0 && info.tcpi_last_data_sent < info.tcpi_last_ack_recv;
     Ok(if is_segment_unanswered || info.tcpi_probes >= 2 {
@@ -98,7 +99,8 @@ fn transmission(socket: &TcpStream) -> io::Result<Transmission> {
     })
 }
 
-/// Other systems are not asked, so their connections are always closed in the orderly way.
+/// Reports all bytes as acknowledged, because the kernel query exists only on Linux. On other systems, connections are
+/// therefore always closed gracefully and never reset.
 #[cfg(not(target_os = "linux"))]
 fn transmission(_: &TcpStream) -> io::Result<Transmission> {
     Ok(Transmission::Acknowledged)

@@ -1,29 +1,30 @@
-//! Names of interfaces made from a message's header: `{MSH-4}.{MSH-6}`.
+//! Templates that build an interface name from a message's MSH header, such as `{MSH-4}.{MSH-6}`.
 //!
-//! Two senders must never end up on one interface because their fields were squeezed into one name. So nothing is
-//! rewritten, shortened or left out: a field that can't stand in a name as it is makes no name, and neither does one
-//! that contains a character of the text between two fields (`A.B` and `C` would look like `A` and `B.C`).
+//! Two senders must never end up on one interface because different field values produced the same name. So no value is
+//! rewritten, truncated or omitted. A value with characters that a name cannot have is refused. So is a value that
+//! contains one of the template's separators, because `A.B` and `C` would look like `A` and `B.C`.
 
 use ordo_hl7::ack::{ErrorCondition, Refusal};
 use ordo_hl7::msh::Msh;
 
 pub(crate) use ordo_wire::limits::INTERFACE_NAME_BYTES_MAX as NAME_BYTES_MAX;
 
-/// Fields of MSH that a template may use: the last one in HL7 2.9 is MSH-25.
+/// The MSH fields that a template may use. MSH-25 is the last field in HL7 2.9.
 const FIELDS: std::ops::RangeInclusive<usize> = 3..=25;
 const ALLOWED: &str = "fields of MSH from {MSH-3} to {MSH-25} or their components, such as {MSH-4.1}, and text of \
                        A-Z a-z 0-9 . _ / -, with at least one character between any two fields";
 
-/// Returns true if a name may contain this byte.
+/// Returns true if an interface name may contain this byte.
 pub(crate) fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"._/-".contains(&byte)
 }
 
-/// A template that turns a header into an interface's name.
+/// A template that turns an MSH header into an interface name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Template {
     parts: Vec<Part>,
-    /// The bytes that stand between two fields.
+    /// The bytes of the literal text between the template's fields. Field values must not contain them, or the name
+    /// would be ambiguous.
     separators: Vec<u8>,
 }
 
@@ -33,7 +34,7 @@ enum Part {
     Field(Field),
 }
 
-/// A field of MSH, or one of its components.
+/// A reference to a field of MSH, or to one of its components, such as `MSH-4.1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Field {
     number: usize,
@@ -92,12 +93,12 @@ impl std::fmt::Display for Field {
 }
 
 impl Template {
-    /// Returns true if a name is meant to be a template.
+    /// Returns true if a listener's `interface` setting is meant as a template, valid or not, and not as a plain name.
     pub(crate) fn is_meant(text: &str) -> bool {
         text.contains(['{', '}'])
     }
 
-    /// Parses a template; an error says what is allowed.
+    /// Parses a template. The error describes the allowed syntax.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         let mut parts = Vec::new();
         let mut rest = text;
@@ -135,7 +136,7 @@ impl Template {
         Ok(Self { parts, separators })
     }
 
-    /// Text with which every name begins.
+    /// Returns the literal text with which every generated name begins, which may be empty.
     pub(crate) fn prefix(&self) -> &str {
         match self.parts.first() {
             Some(Part::Text(text)) => text,
@@ -143,7 +144,7 @@ impl Template {
         }
     }
 
-    /// Fields that the template uses, for people: `MSH-4 and MSH-6`.
+    /// Returns a human-readable list of the fields that the template uses, such as `MSH-4 and MSH-6`.
     pub(crate) fn fields(&self) -> String {
         let names: Vec<_> = self
             .values()
@@ -153,7 +154,7 @@ impl Template {
         names.join(" and ")
     }
 
-    /// Number of the first field.
+    /// Returns the MSH field number of the template's first field.
     pub(crate) fn first_field(&self) -> Option<usize> {
         self.values().first().map(|field| field.number)
     }
@@ -166,8 +167,8 @@ impl Template {
         self.parts.iter().filter_map(field).collect()
     }
 
-    /// Fills in a header's fields, byte by byte. The result can be taken apart again in one way only, and need not be a
-    /// name.
+    /// Substitutes the header's raw field values into the template. Refuses an empty value or one that contains a
+    /// separator, so that the result is unambiguous. The result is not necessarily a valid interface name.
     pub(crate) fn fill(&self, msh: &Msh<'_>) -> Result<Vec<u8>, Refusal> {
         let mut made = Vec::new();
         for part in &self.parts {
@@ -191,7 +192,8 @@ impl Template {
         Ok(made)
     }
 
-    /// Explains why the text made from a header is no name.
+    /// Checks that `made`, the result of `fill` for this header, is a valid interface name. The refusal names the
+    /// offending fields.
     pub(crate) fn check(&self, msh: &Msh<'_>, made: &[u8]) -> Result<(), Refusal> {
         for field in self.values() {
             if !field.value(msh).iter().copied().all(is_name_byte) {

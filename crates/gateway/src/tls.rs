@@ -1,4 +1,4 @@
-//! The TLS files of a gateway, and its webhooks' secrets: loaded at the start, and reloaded when they change.
+//! Loads the gateway's TLS files and webhook secrets at startup, and reloads them when they change.
 
 use std::sync::Arc;
 
@@ -14,26 +14,26 @@ use crate::metrics::Metrics;
 use crate::report::PartnerCertificates;
 use crate::webhook::{EndpointFiles, Secrets};
 
-/// TLS for every address of a configuration. `None` stands for plaintext.
+/// The TLS acceptors and connectors for all addresses in a gateway's configuration. `None` stands for plaintext.
 pub(crate) struct Tls {
-    /// One for each `[[listen]]`.
+    /// The TLS port of each `[[listen]]` table, in order. `None` for a plaintext listener.
     pub(crate) listen: Vec<Option<Arc<TlsPort>>>,
-    /// One for each `[[send]]`; `None` also for a webhook.
+    /// The TLS client of each `[[send]]` table, in order. `None` for a plaintext receiver or a webhook.
     pub(crate) send: Vec<Option<Arc<TlsClient>>>,
-    /// One for each `[[send]]`; `None` for MLLP.
+    /// The webhook secrets and TLS client of each `[[send]]` table, in order. `None` for an MLLP receiver.
     pub(crate) send_webhooks: Vec<Option<EndpointFiles>>,
-    /// One for each `[[stage]]`.
+    /// The webhook secrets and TLS client of each `[[stage]]` table, in order.
     pub(crate) stage_webhooks: Vec<EndpointFiles>,
     pub(crate) http: Option<Arc<TlsPort>>,
     pub(crate) files: Arc<TlsFiles>,
     pub(crate) partners: Arc<PartnerCertificates>,
 }
 
-/// All files in use, by the table that names them.
+/// All reloadable TLS and secret files, each set paired with the name of its configuration table.
 #[derive(Default)]
 pub(crate) struct TlsFiles(Vec<(String, Arc<dyn Reload>)>);
 
-/// Starts TLS on the connections to one receiver.
+/// Performs the client side of the TLS handshake on connections to one receiver.
 pub(crate) struct TlsClient {
     table: String,
     connector: Arc<Connector>,
@@ -43,7 +43,7 @@ pub(crate) struct TlsClient {
 }
 
 impl Tls {
-    /// Reads all files, and reports every table with one that cannot be used.
+    /// Reads all TLS and secret files. The error lists every configuration table that names an unusable file.
     pub(crate) fn load(config: &GatewayConfig, metrics: &Metrics) -> Result<Self, ConfigErrors> {
         let mut loader = Loader::default();
         let listen = config.listen.iter().enumerate().map(|(i, listen)| {
@@ -95,7 +95,8 @@ impl Tls {
             Protocol::Http,
             metrics,
         );
-        // The client library reads these files itself. They are followed here for their metrics.
+        // The client library loads the cluster credentials itself. They are loaded here too, only for their expiry and
+        // reload metrics.
         if let Some(settings) = config.cluster_tls() {
             loader.keep("credentials", Connector::new(settings, Protocol::Grpc));
         }
@@ -115,14 +116,14 @@ impl Tls {
 }
 
 impl TlsFiles {
-    /// Reloads the files until the future is dropped.
+    /// Reloads the files whenever they change, until the future is dropped.
     pub(crate) async fn watch(&self) {
         if !self.0.is_empty() {
             ordo_tls::watch(self.0.iter().map(|(_, files)| Arc::clone(files)).collect()).await;
         }
     }
 
-    /// Why some partners may refuse the certificates, in sentences.
+    /// Returns human-readable warnings about the gateway's certificates that some senders or receivers may refuse.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let of_table = |(table, files): &(String, Arc<dyn Reload>)| {
             let warnings = files.status().warnings.into_iter();
@@ -133,13 +134,13 @@ impl TlsFiles {
         self.0.iter().flat_map(of_table).collect()
     }
 
-    /// The gateway's own certificates, by table.
+    /// Returns the gateway's own certificates, each with the name of its configuration table.
     pub(crate) fn certificates(&self) -> impl Iterator<Item = (&str, Certificate)> {
         (self.0.iter())
             .filter_map(|(table, files)| Some((table.as_str(), files.status().certificate?)))
     }
 
-    /// Updates the metrics about the files.
+    /// Updates the metrics for certificate expiry and reload failures.
     pub(crate) fn report(&self, metrics: &Metrics) {
         for (table, files) in &self.0 {
             metrics.tls_files(table, &files.status());
@@ -148,7 +149,8 @@ impl TlsFiles {
 }
 
 impl TlsClient {
-    /// Performs the handshake. The caller reports a failure to [`TlsClient::count_failure`].
+    /// Performs the TLS handshake, and records the receiver's certificate. On failure, the caller should call
+    /// [`TlsClient::count_failure`].
     pub(crate) async fn connect(&self, stream: Box<dyn Io>) -> Result<Box<dyn Io>, HandshakeError> {
         let (stream, certificate) = self.connector.connect(stream, &self.server_name).await?;
         self.partners
@@ -187,7 +189,8 @@ impl Loader {
         Some(TlsPort::new(name, acceptor, count))
     }
 
-    /// Receivers with equal settings share a connector, so that its files are read once. It holds no connections.
+    /// Returns a connector for `settings`, or `None` after recording a problem. Receivers with equal settings share a
+    /// connector, so that the files are read only once. Sharing is safe because a connector holds no connections.
     fn connector(
         &mut self,
         table: &str,
@@ -211,7 +214,7 @@ impl Loader {
         Some(connector)
     }
 
-    /// `None` if a problem was recorded.
+    /// Loads a webhook's secrets and TLS files. If a file is unusable, records the problem and returns `None`.
     fn webhook(
         &mut self,
         table: String,
@@ -247,6 +250,7 @@ impl Loader {
         })
     }
 
+    /// Registers successfully loaded files for reloading, or records the error as a problem and returns `None`.
     fn keep<T: Reload>(&mut self, table: &str, loaded: Result<T, LoadError>) -> Option<Arc<T>> {
         let loaded = loaded.inspect_err(|error| self.problems.push(file_problem(table, error)));
         let loaded = Arc::new(loaded.ok()?);
@@ -280,7 +284,8 @@ impl Reload for SystemTrust {
         self.0.reload()
     }
 
-    /// Some public CA is always about to expire, which must not raise an alert.
+    /// Returns the status without the CA expiry. Some public CA in the system's bundle is always about to expire, and
+    /// that must not raise an alert.
     fn status(&self) -> FileStatus {
         FileStatus {
             ca_expires_at_ms: None,

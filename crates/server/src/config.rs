@@ -1,7 +1,7 @@
-//! Reads a configuration and collects everything that is wrong with it, so that one run reports all problems.
+//! Reads a configuration and collects all errors, so that one run reports every problem.
 //!
-//! A [`Reader`] merges [`Layer`]s and hands out the root [`Table`]. A program asks each table for the keys it knows;
-//! the keys it did not ask for are reported as unknown.
+//! A [`Reader`] merges [`Layer`]s and hands out the root [`Table`]. The program reads the keys that it knows from each
+//! table, and all other keys are reported as unknown.
 
 mod table;
 mod tls;
@@ -18,14 +18,14 @@ use figment::providers::{Format, Toml};
 use figment::value::Map;
 use figment::{Figment, Metadata, Profile, Provider};
 
-/// The values of one source: a file, the environment or the command line.
+/// The configuration values from one source: a file, the environment or the command line.
 pub struct Layer {
     values: Dict,
     metadata: Metadata,
 }
 
 impl Layer {
-    /// `place` tells where a key such as `raft.heartbeat_ms` was set, for error messages.
+    /// Creates a layer. `place` describes where a key such as `raft.heartbeat_ms` was set, for error messages.
     pub fn new(
         values: Dict,
         place: impl Fn(&str) -> String + Clone + Send + Sync + 'static,
@@ -47,7 +47,7 @@ impl Layer {
         Ok(Self::new(values, move |_| place.clone()))
     }
 
-    /// Parses TOML text. Its problems name no place.
+    /// Parses TOML text. Errors in this layer's values are reported without a source location.
     ///
     /// # Errors
     /// The text is not TOML.
@@ -55,7 +55,7 @@ impl Layer {
         Ok(Self::new(parse(text, None)?, |_| String::new()))
     }
 
-    /// Leaves the place out of its problems, for a program that has no other layer.
+    /// Omits the source location from errors in this layer's values, for a program that has only one layer.
     #[must_use]
     pub fn without_place(self) -> Self {
         Self::new(self.values, |_| String::new())
@@ -75,12 +75,13 @@ impl Provider for Layer {
 /// The merged layers of a configuration, and the problems found in them so far.
 pub struct Reader {
     figment: Figment,
-    /// Shared, because a table and its subtables are open at the same time.
+    /// The problems found so far. They are in a `RefCell` because a table and its subtables borrow the reader at the
+    /// same time.
     problems: RefCell<Vec<Problem>>,
 }
 
 impl Reader {
-    /// Merges layers. A later one overrides an earlier one, key by key; a list is replaced as a whole.
+    /// Merges layers. A later layer overrides an earlier one key by key, and a list is replaced as a whole.
     pub fn new(layers: impl IntoIterator<Item = Layer>) -> Self {
         Self {
             figment: layers.into_iter().fold(Figment::new(), Figment::merge),
@@ -88,19 +89,20 @@ impl Reader {
         }
     }
 
-    /// The top-level table.
+    /// Returns the top-level table.
     pub fn root(&self) -> Table<'_> {
         let values = self.figment.find_value("").ok().and_then(Value::into_dict);
         Table::new(self, String::new(), values.unwrap_or_default())
     }
 
-    /// All problems, in the order in which they were found.
+    /// Returns all problems, in the order in which they were found.
     #[must_use]
     pub fn into_problems(self) -> Vec<Problem> {
         self.problems.into_inner()
     }
 
-    /// Where `value` was set, if its layer names places.
+    /// Describes where `value` was set, such as in which file. Returns `None` if the value's layer gives no source
+    /// locations.
     fn place(&self, key: &str, value: &Value) -> Option<String> {
         let metadata = self.figment.get_metadata(value.tag())?;
         Some(metadata.interpolate(&Profile::Default, &[key])).filter(|place| !place.is_empty())

@@ -1,7 +1,7 @@
 //! The HTTP/1 server behind `/healthz`, `/readyz` and `/metrics`.
 //!
-//! `axum::serve` is not used because it has no timeout for a request's head and no limit on connections. The server is
-//! generic over the connection, because the simulations run it on simulated streams.
+//! `axum::serve` is not used because it has no timeout for reading request headers and no limit on connections. The
+//! server is generic over the connection, because the simulations run it on simulated streams.
 
 use std::io;
 use std::pin::pin;
@@ -24,28 +24,29 @@ use tower::ServiceExt;
 
 use crate::tls::TlsPort;
 
-/// Content type of `/metrics`.
+/// The content type of responses from `/metrics`.
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Time within which a request's head must arrive, counted from the start of the connection or from the previous
-/// response. It therefore also limits idle connections.
+/// Timeout for receiving a request's headers, counted from the start of the connection or from the previous response.
+/// This is therefore also the idle timeout.
 const HEAD_WITHIN: Duration = Duration::from_secs(10);
-/// Limits on a request's head: its bytes and its number of headers.
+/// Maximum size in bytes of a request's head, that is, the request line and the headers.
 const HEAD_BYTES_MAX: usize = ordo_wire::token::REQUEST_HEAD_BYTES_MAX;
 const HEADERS_MAX: usize = 64;
 /// Pause after a failed `accept`, which usually means that the process has no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A connection to be served.
+/// An accepted connection that is ready to be served over HTTP.
 pub struct Accepted<C> {
     stream: C,
     on_request: Arc<dyn Fn() + Send + Sync>,
-    /// Counts against the limit of [`accept`] until the connection ends.
+    /// The connection's slot under the connection limit of [`accept`], held until the connection ends. `None` if the
+    /// caller accepted the connection itself.
     permit: Option<OwnedSemaphorePermit>,
 }
 
 impl<C> Accepted<C> {
-    /// Wraps a connection that the caller accepted. `on_request` is called when a request arrives on it.
+    /// Wraps a connection that the caller has accepted. `on_request` is called for each request on the connection.
     pub fn new(stream: C, on_request: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             stream,
@@ -58,14 +59,15 @@ impl<C> Accepted<C> {
 /// What happens to requests in flight when the server stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shutdown {
-    /// They are finished first.
+    /// Requests in flight are completed before their connections close.
     Graceful,
-    /// Their connections are closed.
+    /// Connections are closed immediately, aborting the requests in flight.
     Immediate,
 }
 
-/// Accepts connections, at most `connections_max` at a time; further ones wait in the listener's backlog. A failed
-/// `accept` is logged and retried, so the stream neither fails nor ends. With `tls` it serves HTTPS.
+/// Accepts at most `connections_max` concurrent connections. Further connections wait in the listener's backlog. A
+/// failed `accept` is logged and retried, so the stream neither fails nor ends. With `tls`, each connection is yielded
+/// after its handshake.
 pub fn accept(
     listener: TcpListener,
     connections_max: usize,

@@ -1,15 +1,17 @@
-//! Checks that an HTTP body or form is what its sender meant, for the responses of stages and for `ordo web`.
+//! Checks that an HTTP body or form can be stored exactly as received. Used for the responses of webhook stages and for
+//! requests to `ordo web`.
 //!
-//! Ordo stores bytes as they arrive. A body that is compressed, partial or wrapped would be stored as a wrong payload,
-//! so it is refused. No error quotes a value.
+//! Ordo stores bytes as they arrive. A compressed, partial or wrapped body would become a wrong payload, so such a body
+//! is refused. No error message quotes a value.
 
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use percent_encoding::percent_decode;
 
-/// The headers that name a coding, each with the values under which the body arrives unchanged.
+/// The HTTP headers that can declare an encoding of the body, each with the values that mean the body arrives
+/// unencoded.
 const CODINGS: [(&str, &[&str]); 3] = [
-    // Some clients put the character set here.
+    // Some clients wrongly put the character set in `Content-Encoding`, so common character sets are accepted.
     (
         "Content-Encoding",
         &[
@@ -25,21 +27,21 @@ const CODINGS: [(&str, &[&str]); 3] = [
     ("Content-Transfer-Encoding", &["binary", "8bit", "7bit"]),
 ];
 
-/// Why a body is not the content itself.
+/// The reason why an HTTP body cannot be used as a payload: the body is encoded or partial.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Indirect {
-    /// The header with this name has a coding that Ordo does not decode.
+    /// The header with this name declares an encoding that Ordo does not decode.
     #[error("{0} names a coding that is not supported; send the body uncompressed and unencoded")]
     Coded(&'static str),
-    /// It has a `Content-Range`.
+    /// The body is only part of the content, according to its `Content-Range` header.
     #[error("Content-Range is not supported; send the whole body at once")]
     Partial,
 }
 
-/// Checks that the body which follows these headers is the whole content, without a coding.
+/// Checks that the body that follows these headers is complete and not encoded.
 ///
 /// # Errors
-/// The first header that says otherwise.
+/// A header declares an unsupported encoding or a partial body.
 pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
     for (name, plain) in CODINGS {
         let lists = headers.get_all(name).iter();
@@ -52,7 +54,8 @@ pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
                 .iter()
                 .any(|name| coding.eq_ignore_ascii_case(name.as_bytes()))
         };
-        // The HTTP library removes only one `chunked`.
+        // Only the first coding may be something other than `identity`, because the HTTP library decodes only one layer
+        // of `chunked`.
         if !codings.next().is_none_or(is_plain)
             || codings.any(|coding| !coding.eq_ignore_ascii_case(b"identity"))
         {
@@ -66,7 +69,8 @@ pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
     }
 }
 
-/// True if the body is an upload form, which wraps the content. Other multipart types are documents of their own.
+/// Returns true if the body is `multipart/form-data`, an upload form that wraps the real content. Other multipart types
+/// count as content themselves.
 #[must_use]
 pub fn is_multipart(headers: &HeaderMap) -> bool {
     let mut types = headers.get_all(CONTENT_TYPE).iter();
@@ -78,21 +82,22 @@ pub fn is_multipart(headers: &HeaderMap) -> bool {
     })
 }
 
-/// True if a form or a query is UTF-8 once it is decoded. A parser would replace the other bytes without an error.
+/// Returns true if a form or query string is valid UTF-8 after percent-decoding. The form parser would silently replace
+/// invalid bytes.
 #[must_use]
 pub fn is_utf_8_form(form: &[u8]) -> bool {
     percent_decode(form).decode_utf8().is_ok()
 }
 
-/// Reads a message's headers from the value of `Ordo-Headers`.
+/// Parses a message's headers, as (name, value) pairs, from the form-encoded value of the HTTP header `Ordo-Headers`.
 ///
 /// # Errors
-/// What is expected instead.
+/// The value is not a form in UTF-8. The error describes the expected format.
 pub fn message_headers(form: &[u8]) -> Result<Vec<(String, String)>, &'static str> {
     if !is_utf_8_form(form) {
         return Err("expected UTF-8 behind the percent signs, such as %C3%BC for ü");
     }
-    // `ward: 3B` or JSON would become a header of that name, with no value.
+    // Refuse input such as `ward: 3B` or JSON, which the form parser would take for a header name without a value.
     let is_pair =
         |field: &[u8]| field.contains(&b'=') || !field.iter().any(|byte| b":{\"".contains(byte));
     if form.split(|byte| *byte == b'&').all(is_pair) {

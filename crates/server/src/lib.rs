@@ -1,6 +1,7 @@
-//! What Ordo's long-running programs, the node and the gateway, share.
+//! Code that Ordo's long-running programs, such as the node and the gateway, share: configuration, HTTP, TLS and
+//! metrics.
 //!
-//! This crate knows no route, metric or configuration key: each program declares its own.
+//! This crate defines no route, metric or configuration key of a program: each program declares its own.
 
 pub mod config;
 pub mod http;

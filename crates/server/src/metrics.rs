@@ -1,6 +1,7 @@
-//! Declares a program's metrics.
+//! The macro with which each program declares its metrics.
 
-/// Declares a struct of metrics, with `Default` and a method `register`, which adds them to a Prometheus registry.
+/// Declares a struct of metrics, with `Default` and a method `register`, which adds the metrics to a Prometheus
+/// registry.
 ///
 /// A metric has `#[metric("name", "help")]`, and may have a variant of `Unit` as a third argument. Other fields are not
 /// registered. `#[default(value)]` gives the value of a type that has no default.

@@ -1,4 +1,5 @@
-//! Requests to an OpenID Connect provider: the nodes fetch its keys, and the web server redeems codes.
+//! An HTTP client for an OpenID Connect provider. The nodes fetch the provider's signing keys, and the web server
+//! redeems authorization codes.
 
 use std::error::Error;
 use std::path::Path;
@@ -12,38 +13,40 @@ use url::{Host, Url};
 
 use crate::config::Problem;
 
-/// What [`is_issuer`] accepts.
+/// Describes the values that [`is_issuer`] accepts, for configuration errors.
 pub const ISSUER_ALLOWED: &str =
     "an https URL, or an http URL on loopback, without a query, exactly as in the claim `iss`";
-/// What the key `ca` names.
+/// Describes the valid values of the configuration key `ca`, for configuration errors.
 pub const CA_ALLOWED: &str = "a PEM file with the CA certificates that are trusted";
 
-/// Limits on a response: its time, and the bytes of its body.
+/// Timeout for a request to the provider, including the whole response.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
-/// An HTTP client for one provider. It follows no redirects. Its errors are sentences that contain no secret.
+/// An HTTP client for one OpenID Connect provider. The client follows no redirects, and its errors are human-readable
+/// texts without secrets.
 pub struct ProviderClient {
     issuer: String,
     http: Client,
 }
 
-/// The part of a provider's discovery document that is used.
+/// The fields of an OpenID Connect discovery document that Ordo uses.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Metadata {
     issuer: String,
-    /// Where its public keys are.
+    /// The URL of the provider's public signing keys.
     pub jwks_uri: String,
-    /// Where a browser logs in.
+    /// The URL to which a browser is sent to log in.
     pub authorization_endpoint: String,
-    /// Where codes and refresh tokens are redeemed.
+    /// The URL at which authorization codes and refresh tokens are redeemed.
     pub token_endpoint: String,
-    /// How clients may authenticate there.
+    /// The methods by which clients may authenticate at the token endpoint.
     pub token_endpoint_auth_methods_supported: Vec<String>,
 }
 
-/// Returns true if a text can identify a provider.
+/// Returns true if `text` is acceptable as an issuer URL: https, or http on loopback, without credentials, query or
+/// fragment.
 #[must_use]
 pub fn is_issuer(text: &str) -> bool {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic()) && !text.contains(['?', '#']);
@@ -55,7 +58,7 @@ fn is_secure(url: &Url) -> bool {
     !has_user && (url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url)))
 }
 
-/// Returns true if the URL's host is this machine.
+/// Returns true if the URL's host is `localhost` or a loopback address.
 #[must_use]
 pub fn is_loopback(url: &Url) -> bool {
     match url.host() {
@@ -67,10 +70,11 @@ pub fn is_loopback(url: &Url) -> bool {
 }
 
 impl ProviderClient {
-    /// Creates a client that trusts the CAs in the file `ca`, or else those of the system. It does not connect yet.
+    /// Creates a client, without connecting. The client trusts the CAs in the file `ca`, or the system's CAs if `ca` is
+    /// `None`.
     ///
     /// # Errors
-    /// The CAs cannot be read. The problem names the key `ca` in `table`.
+    /// The CAs cannot be read. The problem is reported for the key `ca` in the configuration table `table`.
     pub fn new(table: &str, issuer: &str, ca: Option<&Path>) -> Result<Self, Problem> {
         let unusable = |why: String| {
             Problem::new(
@@ -95,7 +99,8 @@ impl ProviderClient {
             }
             http = http.tls_certs_only(certificates);
         } else if issuer.starts_with("http://") {
-            // The system may have no CAs, which would be an error.
+            // A plain HTTP provider needs no CAs. Skip loading the system's, because that fails on a system without
+            // any.
             http = http.tls_certs_only([]);
         }
         Ok(Self {
@@ -107,7 +112,7 @@ impl ProviderClient {
     /// Fetches the provider's discovery document.
     ///
     /// # Errors
-    /// It cannot be fetched, or is that of another issuer.
+    /// The document cannot be fetched or parsed, or names another issuer.
     pub async fn discover(&self) -> Result<Metadata, String> {
         let base = self.issuer.trim_end_matches('/');
         let url = format!("{base}/.well-known/openid-configuration");
@@ -123,10 +128,10 @@ impl ProviderClient {
         Ok(metadata)
     }
 
-    /// Checks an address that the provider has named.
+    /// Parses and checks an endpoint URL from the provider's discovery document.
     ///
     /// # Errors
-    /// It is not an https URL. Only a provider that itself uses http on loopback may name such addresses.
+    /// The URL does not use https. Plain http on loopback is allowed only if the issuer itself uses http.
     pub fn endpoint(&self, url: &str) -> Result<Url, String> {
         let is_allowed = |url: &Url| {
             is_secure(url) && (url.scheme() == "https" || self.issuer.starts_with("http://"))
@@ -149,10 +154,11 @@ impl ProviderClient {
         }
     }
 
-    /// Posts an encoded form, optionally with a user and a password, and returns the status and the body.
+    /// Posts an encoded form, with HTTP basic authentication if `basic` has a user and a password. Returns the status
+    /// and the body.
     ///
     /// # Errors
-    /// There is no complete response.
+    /// No complete response was received.
     pub async fn post(
         &self,
         url: &str,
@@ -185,7 +191,7 @@ async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, Vec<u8>
     Ok((response.status(), body))
 }
 
-/// An error with its causes, of which only the last says what went wrong.
+/// Formats an error with its whole chain of causes, because only the innermost cause says what went wrong.
 fn causes(error: reqwest::Error) -> String {
     let error = error.without_url();
     let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());

@@ -1,4 +1,4 @@
-//! Handshakes on a listener's connections, with their failures counted and logged.
+//! Performs the TLS handshakes on a listener's connections, and counts and logs the failures.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,12 +11,13 @@ use futures_util::{Stream, StreamExt};
 use ordo_tls::{Acceptor, Cause, HANDSHAKE_WITHIN, HandshakeError, Io, Session};
 use tokio::time::{Instant, timeout};
 
-/// Least time between two log lines for the same cause on one port.
+/// Minimum time between two log lines about handshake failures with the same cause on one port.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// Time for the first byte and the handshake together, on a port that also accepts plaintext.
+/// Timeout for a connection's first byte and its handshake together. On a port that also accepts plaintext, the
+/// acceptor itself would wait for the first byte indefinitely.
 const SECURED_WITHIN: Duration = HANDSHAKE_WITHIN.saturating_mul(2);
 
-/// A port that accepts TLS.
+/// The TLS acceptor of one port, with logging and counting of failed handshakes.
 pub struct TlsPort {
     name: String,
     acceptor: Arc<Acceptor>,
@@ -25,8 +26,8 @@ pub struct TlsPort {
 }
 
 impl TlsPort {
-    /// `name` identifies the port in the log. `on_failure` is called for every failed handshake, but not for a
-    /// connection that is closed without a byte, as by a load balancer's probe.
+    /// Creates a port that appears in the log as `name`. `on_failure` is called for every failed handshake, except when
+    /// the client closes without sending a byte, as a load balancer's probe does.
     pub fn new(
         name: impl Into<String>,
         acceptor: Arc<Acceptor>,
@@ -43,7 +44,7 @@ impl TlsPort {
     /// Performs one handshake, as [`Acceptor::accept`] does.
     ///
     /// # Errors
-    /// The handshake failed, which is already counted and logged.
+    /// The handshake failed. The failure has already been counted and logged.
     pub async fn accept(
         &self,
         io: impl Io,
@@ -53,10 +54,11 @@ impl TlsPort {
         accepted.inspect_err(|error| self.failed(error, address))
     }
 
-    /// Performs the handshakes of all connections concurrently, and yields each as it completes. Connections that fail
-    /// or stay silent are closed.
+    /// Performs the handshakes of all connections concurrently, and yields each connection as its handshake completes.
+    /// Connections that fail or stay silent are closed.
     ///
-    /// `incoming` must bound their number: `T` is the permit that it gave a connection, and is held until then.
+    /// `incoming` must limit the number of connections. `T` is a connection's permit under that limit, which is held
+    /// during the handshake and passed on with the result.
     pub fn handshakes<C: Io, T: Send + 'static>(
         self: Arc<Self>,
         incoming: impl Stream<Item = (C, Option<SocketAddr>, T)> + Send + 'static,

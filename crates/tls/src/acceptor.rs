@@ -1,4 +1,4 @@
-//! The server's side of a handshake.
+//! The server side of a TLS handshake.
 
 use crate::certificate::Certificate;
 use crate::chain::Purpose;
@@ -19,29 +19,30 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-/// The first byte of every TLS connection. HTTP and MLLP never begin with it.
+/// The first byte of every TLS connection. No HTTP or MLLP connection begins with this byte.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// Limits on what a refused client may still send. Closing a socket with unread data resets the connection, and the
-/// client may then lose the reason.
+/// Maximum time for which a refused client's input is drained before its connection is closed. Closing a socket with
+/// unread data resets the connection, and the client might then never read why it was refused.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 256 * 1024;
-/// The response to a plaintext client.
+/// The text that is sent to a client that speaks plaintext on a TLS port.
 pub const NEEDS_TLS: &str = "this port requires TLS";
 
 /// Accepts TLS on one listener.
 pub struct Acceptor(Reloading<ServerConfig>);
 
-/// How a client has connected.
+/// The security of an accepted connection: whether the client used TLS, and with which certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Session {
-    /// False for plaintext.
+    /// True if the connection uses TLS, and false for plaintext.
     pub is_tls: bool,
-    /// The client's certificate, verified.
+    /// The client's verified certificate, if the client presented one.
     pub certificate: Option<Arc<Certificate>>,
 }
 
 impl Acceptor {
-    /// Reads the files. A listener whose mode is [`Mode::Off`] needs no acceptor.
+    /// Creates an acceptor from the files that `settings` names. A listener whose mode is [`Mode::Off`] needs no
+    /// acceptor.
     ///
     /// # Errors
     /// A file is missing or cannot be used.
@@ -49,26 +50,28 @@ impl Acceptor {
         Reloading::new(settings, protocol, Purpose::Server, server_config).map(Self)
     }
 
-    /// Its settings.
+    /// Returns the settings with which the acceptor was created.
     #[must_use]
     pub const fn settings(&self) -> &Settings {
         &self.0.settings
     }
 
-    /// Like [`Reload::reload`], with what a connector with the same files has read, or the reason not to use that.
+    /// Reloads like [`Reload::reload`], but from file contents that a connector for the same files has already read. An
+    /// `Err` keeps the current files in use, and appears in the status.
     pub fn load(&self, files: Result<&FilesOnDisk, &LoadError>) -> bool {
         self.0.load(files.map(|files| &files.contents))
     }
 
-    /// Performs the handshake, within [`HANDSHAKE_WITHIN`]. Run it apart from the loop that accepts connections.
+    /// Performs the handshake, within [`HANDSHAKE_TIMEOUT`]. Do not await this in the loop that accepts connections,
+    /// where a slow client would block the others.
     ///
-    /// In [`Mode::Optional`] the first byte tells TLS from plaintext. There is no time limit for that byte, because
-    /// plaintext clients may stay idle; the caller limits idle connections.
+    /// In [`Mode::Optional`] the first byte distinguishes TLS from plaintext. There is no timeout for that byte,
+    /// because plaintext clients may stay idle, so the caller must limit idle connections.
     ///
     /// # Errors
-    /// The handshake failed, with its cause.
+    /// The handshake failed.
     pub async fn accept(&self, io: impl Io) -> Result<(Box<dyn Io>, Session), HandshakeError> {
-        // Reads bypass this buffer once it is empty.
+        // A one-byte buffer is enough to peek at the first byte, and later reads bypass it once it is empty.
         let mut io = BufReader::with_capacity(1, io);
         if self.settings().mode != Mode::Required && !begins_tls(&mut io).await? {
             return Ok((Box::new(io), Session::default()));
@@ -154,8 +157,8 @@ async fn begins_tls(io: &mut BufReader<impl Io>) -> Result<bool, HandshakeError>
     }
 }
 
-/// Tells a plaintext client, in its own protocol, that it needs TLS. MLLP has no way to say so that could not be taken
-/// for a decision about the message.
+/// Returns the bytes that tell a plaintext client, in the client's own protocol, that TLS is required. For MLLP there
+/// are none, because any reply could be mistaken for a verdict on the message.
 fn plaintext_refusal(protocol: Protocol) -> Vec<u8> {
     match protocol {
         // RFC 9113: an empty SETTINGS frame, then GOAWAY with INADEQUATE_SECURITY and the text as debug data.
@@ -180,6 +183,6 @@ async fn close_with(mut io: impl Io, last_bytes: &[u8]) {
         io.shutdown().await?;
         tokio::io::copy(&mut io.take(LINGER_BYTES), &mut tokio::io::sink()).await
     };
-    // The connection is given up either way.
+    // The connection is closed whether or not the write and the drain succeed.
     let _ = timeout(LINGER, close).await;
 }

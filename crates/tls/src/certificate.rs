@@ -1,4 +1,4 @@
-//! The facts about an X.509 certificate that Ordo acts on.
+//! Parses the fields of an X.509 certificate that Ordo uses.
 
 use crate::files::now_ms;
 use rustls::pki_types::CertificateDer;
@@ -11,39 +11,42 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::time::ASN1Time;
 
-/// RFC 5280 allows 20 bytes; some CAs use more. 32 bytes would be a fingerprint, given by mistake.
+/// Maximum number of hexadecimal digits in a configured serial number, which is 31 bytes. RFC 5280 allows 20 bytes, but
+/// some CAs use more. A value of 32 bytes is refused, because it is probably a fingerprint given by mistake.
 const SERIAL_DIGITS_MAX: usize = 62;
-/// The end of the year 9999, the last time that RFC 3339 can express.
+/// The end of the year 9999 in Unix milliseconds, which is the last time that RFC 3339 can express.
 pub(crate) const TIME_MS_MAX: u64 = 253_402_300_799_000;
 
-/// Names of a certificate that an error lists.
+/// Maximum number of a certificate's names that an error message lists.
 const NAMES_SHOWN: usize = 8;
 
 /// A parsed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// The subject's common name; empty if it has none, or several.
+    /// The subject's common name. Empty if the subject has none, or several.
     pub common_name: String,
-    /// The DNS names and IP addresses among its subject alternative names.
+    /// The DNS names and IP addresses among the certificate's subject alternative names.
     pub names: Vec<String>,
     /// The issuer's distinguished name.
     pub issuer: String,
-    /// Its serial number.
+    /// The certificate's serial number.
     pub serial: Serial,
-    /// SHA-256 of its DER encoding.
+    /// The SHA-256 hash of the certificate's DER encoding.
     pub fingerprint: Fingerprint,
-    /// Start of its validity, in milliseconds since 1970.
+    /// Start of the validity period, in milliseconds since 1970.
     pub not_before_ms: u64,
-    /// End of its validity, in milliseconds since 1970.
+    /// End of the validity period, in milliseconds since 1970.
     pub not_after_ms: u64,
-    /// True if it may sign certificates.
+    /// True if this is a CA certificate, which may sign other certificates.
     pub is_ca: bool,
-    /// Of the current CA certificates that were presented with it in a handshake, the one that expires first.
+    /// The first to expire among the unexpired CA certificates that were presented with this certificate in a
+    /// handshake. `None` if there were none, or if the certificate did not come from a handshake.
     pub intermediate: Option<Box<Self>>,
 }
 
 impl Certificate {
-    /// Parses DER; `None` if it is no certificate. The signature is not checked.
+    /// Parses a DER certificate without checking its signature. Returns `None` if the bytes are not a valid
+    /// certificate.
     #[must_use]
     pub fn parse(der: &[u8]) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
@@ -69,7 +72,8 @@ impl Certificate {
         })
     }
 
-    /// Parses the chain of a successful handshake. An expired CA in it cannot have been needed.
+    /// Parses the peer's certificate from the chain of a successful handshake. Expired CAs in the chain are ignored,
+    /// because the verification cannot have depended on them.
     pub(crate) fn presented(chain: Option<&[CertificateDer<'_>]>) -> Option<Self> {
         let (own, others) = chain?.split_first()?;
         let others = others.iter().filter_map(|der| Self::parse(der));
@@ -80,13 +84,14 @@ impl Certificate {
         })
     }
 
-    /// Returns true if `name` is one of its [`names`](Self::names). A wildcard does not count.
+    /// Returns true if `name` is one of the certificate's [`names`](Self::names), ignoring case. Wildcards are not
+    /// expanded.
     #[must_use]
     pub fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 
-    /// The first of its names, for an error.
+    /// Returns the first few of the certificate's names, for an error message.
     #[must_use]
     pub fn names_shown(&self) -> &[String] {
         &self.names[..self.names.len().min(NAMES_SHOWN)]
@@ -109,7 +114,7 @@ fn host_of(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// Formats milliseconds since 1970 as in RFC 3339.
+/// Formats milliseconds since 1970 as an RFC 3339 timestamp.
 #[must_use]
 pub fn date(ms: u64) -> impl fmt::Display {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX)))
@@ -119,7 +124,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The hexadecimal digits of a value as tools print it: `AB:CD`, `ab cd`, `0xabcd` or `serial=ABCD`.
+/// Extracts the lowercase hexadecimal digits from a value in a form that tools print: `AB:CD`, `ab cd`, `0xabcd` or
+/// `serial=ABCD`.
 fn digits_of(text: &str) -> Option<String> {
     let value = text.rsplit('=').next()?.trim().to_ascii_lowercase();
     let value = value.trim_start_matches("sha256:").trim_start_matches("0x");
@@ -133,7 +139,7 @@ fn digits_of(text: &str) -> Option<String> {
 pub struct Serial(String);
 
 impl Serial {
-    /// The values that can be parsed.
+    /// Describes the accepted syntax of a serial number, for error messages.
     pub const ALLOWED: &str =
         "1 to 62 hexadecimal digits, with or without colons (a serial number, not a fingerprint)";
 
@@ -144,7 +150,7 @@ impl Serial {
         }
     }
 
-    /// Its digits.
+    /// Returns the serial number's hexadecimal digits.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -168,12 +174,12 @@ impl fmt::Display for Serial {
     }
 }
 
-/// SHA-256 of a certificate, in lowercase hexadecimal.
+/// The SHA-256 hash of a certificate, in lowercase hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fingerprint(String);
 
 impl Fingerprint {
-    /// The values that can be parsed.
+    /// Describes the accepted syntax of a fingerprint, for error messages.
     pub const ALLOWED: &str =
         "a SHA-256 fingerprint: 64 hexadecimal digits, with or without colons";
 

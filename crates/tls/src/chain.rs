@@ -1,20 +1,20 @@
-//! Finds out, in words, why the other end of a connection may refuse a certificate.
+//! Diagnoses why the other end of a connection may refuse a certificate, with human-readable explanations.
 //!
-//! webpki decides whether a chain is accepted, but its errors name neither the certificate nor the remedy, and it needs
-//! the CA, which the owner of a certificate may not have.
+//! webpki decides whether a chain is accepted, but its errors name neither the faulty certificate nor the remedy. It
+//! also needs the CA, which the owner of a certificate may not have.
 
 use crate::certificate::{date, ms};
 use rustls::RootCertStore;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 use x509_parser::public_key::PublicKey;
 
-/// Certificates that are followed from the first. webpki accepts six intermediate CAs.
+/// Maximum number of certificates in a path from the leaf toward a root CA. webpki accepts six intermediate CAs.
 const PATH_MAX: usize = 8;
 const RSA_BITS_MIN: usize = 2_048;
-/// Characters of a distinguished name that a text quotes.
+/// Maximum number of characters of a distinguished name that an error message quotes.
 const NAME_CHARS_MAX: usize = 200;
 
-/// Completes "the certificate".
+/// The explanation for a certificate without subject alternative names, worded to follow "the certificate".
 pub(crate) const ONLY_COMMON_NAME: &str = "has only a common name (CN) and no subject alternative name (SAN), which \
                                            is where host names are looked up";
 pub(crate) const REVERSED: &str = "is a chain in reversed order: a CA comes first; put the certificate itself first, \
@@ -27,7 +27,7 @@ pub(crate) enum Purpose {
     Client,
 }
 
-/// A kind of reason to refuse a certificate.
+/// A kind of defect for which a verifier may refuse a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     Version1,
@@ -48,30 +48,30 @@ pub(crate) enum Flaw {
 #[derive(Clone, Debug)]
 pub(crate) struct Finding {
     pub(crate) flaw: Flaw,
-    /// 0 for the first certificate, 1 for its issuer, and so on.
+    /// The faulty certificate's position in the path: 0 for the leaf, 1 for the leaf's issuer, and so on.
     pub(crate) depth: usize,
-    /// Completes "the certificate".
+    /// A description of the flaw, worded to follow "the certificate", such as "is self-signed".
     pub(crate) text: String,
 }
 
-/// Certificates, in the order of their file or handshake.
+/// A chain of parsed certificates, in the order in which they appear in a file or handshake.
 pub(crate) struct Chain<'a>(Vec<X509Certificate<'a>>);
 
 impl<'a> Chain<'a> {
-    /// Leaves out what is no certificate.
+    /// Parses DER certificates, skipping any that are invalid.
     pub(crate) fn parse(ders: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let parsed = ders.into_iter().map(X509Certificate::from_der);
         Self(parsed.filter_map(|parsed| Some(parsed.ok()?.1)).collect())
     }
 
-    /// The place of the certificate with this subject public key info.
+    /// Returns the index of the certificate whose DER subject public key info equals `key`.
     pub(crate) fn position_of(&self, key: &[u8]) -> Option<usize> {
         self.0
             .iter()
             .position(|certificate| certificate.public_key().raw == key)
     }
 
-    /// Returns true if a CA comes first, and a certificate that is no CA comes later.
+    /// Returns true if the chain is in reversed order: a CA comes first, and a leaf certificate later.
     pub(crate) fn is_reversed(&self) -> bool {
         let Some((first, others)) = self.0.split_first() else {
             return false;
@@ -86,11 +86,12 @@ impl<'a> Chain<'a> {
         self.0.first().is_some_and(is_self_signed)
     }
 
-    /// The first certificate and the intermediate CAs that lead from it towards `roots`. A verifier ignores the others.
+    /// Returns the certification path: the first certificate, followed by the intermediate CAs that lead from it toward
+    /// `roots`. A verifier ignores the other certificates of the chain.
     fn path(&self, roots: Option<&RootCertStore>, now_ms: u64) -> Vec<&X509Certificate<'a>> {
         let roots = roots.map_or(&[][..], |store| &store.roots);
         let issuer_of = |head: &&X509Certificate<'a>| {
-            // An anchor has its name without the header of the sequence.
+            // A trust anchor stores its subject without the DER SEQUENCE header, hence the comparison by suffix.
             let issuer = head.issuer().as_raw();
             if is_self_signed(head) || roots.iter().any(|root| issuer.ends_with(&root.subject)) {
                 return None;
@@ -108,7 +109,7 @@ impl<'a> Chain<'a> {
         path.take(PATH_MAX).collect()
     }
 
-    /// The flaws along the path.
+    /// Returns the flaws of all certificates on the path toward `roots`, when the chain is used for `purposes`.
     pub(crate) fn findings(
         &self,
         purposes: &[Purpose],
@@ -145,21 +146,22 @@ impl<'a> Chain<'a> {
         findings
     }
 
-    /// When the next certificate on the path expires.
+    /// Returns the earliest expiry time among the unexpired certificates on the path toward `roots`.
     pub(crate) fn expires_at_ms(&self, roots: Option<&RootCertStore>, now_ms: u64) -> Option<u64> {
         let path = self.path(roots, now_ms).into_iter();
         let ends = path.map(|certificate| ms(certificate.validity().not_after));
         ends.filter(|at_ms| *at_ms >= now_ms).min()
     }
 
-    /// The name of the CA at which the path ends, quoted.
+    /// Returns the quoted issuer name of the last certificate on the path, which is the CA that a verifier must trust.
     pub(crate) fn last_issuer(&self, now_ms: u64) -> String {
         let last = self.path(None, now_ms).pop();
         last.map(|certificate| quoted(certificate.issuer()))
             .unwrap_or_default()
     }
 
-    /// Returns true if `previous` has the intermediate CA that issued this certificate, and this chain has none.
+    /// Returns true if this chain has no intermediate CA, although the `previous` chain contained the one that issued
+    /// this chain's leaf.
     pub(crate) fn has_lost_issuer(&self, previous: &Chain<'_>, now_ms: u64) -> bool {
         let [only] = self.path(None, now_ms)[..] else {
             return false;
@@ -168,7 +170,8 @@ impl<'a> Chain<'a> {
         intermediates.any(|certificate| has_issued(certificate, only))
     }
 
-    /// What may be wrong with each certificate, whose use is not known.
+    /// Returns a list of human-readable warnings for each certificate of the chain, without knowing how the chain will
+    /// be used.
     pub(crate) fn warnings(&self) -> Vec<Vec<String>> {
         let of = |certificate: &X509Certificate<'_>| {
             let mut flaws = weaknesses(certificate);
@@ -190,7 +193,7 @@ impl<'a> Chain<'a> {
     }
 }
 
-/// Joins findings into a text that completes "the certificate". `None` if there are none.
+/// Joins the findings into one text, worded to follow "the certificate". Returns `None` if there are no findings.
 pub(crate) fn joined<'a>(findings: impl Iterator<Item = &'a Finding>) -> Option<String> {
     let texts: Vec<_> = findings.map(|finding| finding.text.as_str()).collect();
     (!texts.is_empty()).then(|| texts.join("; it also "))
@@ -220,7 +223,7 @@ fn weaknesses(certificate: &X509Certificate<'_>) -> Vec<(Flaw, String)> {
         ));
     }
     let hash = match &*certificate.signature_algorithm.algorithm.to_id_string() {
-        // With RSA (two identifiers), ECDSA and DSA.
+        // The OIDs of SHA-1 with RSA (two OIDs), ECDSA and DSA.
         "1.2.840.113549.1.1.5" | "1.3.14.3.2.29" | "1.2.840.10045.4.1" | "1.2.840.10040.4.3" => {
             Some("SHA-1")
         }

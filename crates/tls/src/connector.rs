@@ -1,4 +1,4 @@
-//! The client's side of a handshake.
+//! The client side of a TLS handshake.
 
 use crate::certificate::Certificate;
 use crate::chain::Purpose;
@@ -19,22 +19,22 @@ use tokio::io::AsyncBufReadExt;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Time for which a gRPC client waits for the server's first frame. Nodes send it at once; some proxies wait for the
-/// client's.
+/// How long a gRPC client waits after the handshake for the server's first frame, to detect a refused client
+/// certificate. Nodes send that frame immediately, but some proxies wait for the client to send first.
 const FIRST_FRAME_WITHIN: Duration = Duration::from_millis(300);
 
 /// Starts TLS on outgoing connections.
 pub struct Connector(Reloading<ClientConfig>);
 
-/// The files of a [`Connector`], read but not yet in use, so that they can be tried first.
+/// The files of a [`Connector`], freshly read but not yet in use, so that the caller can try them before switching.
 pub struct FilesOnDisk {
     pub(crate) contents: Contents,
-    /// A connector that uses them, unless they are the ones in use.
+    /// A trial connector that uses the new files. `None` if the files are unchanged.
     pub renewed: Option<Connector>,
 }
 
 impl Connector {
-    /// Reads the files.
+    /// Creates a connector from the files that `settings` names.
     ///
     /// # Errors
     /// A file is missing or cannot be used, or there is neither a CA nor a fingerprint.
@@ -42,7 +42,7 @@ impl Connector {
         Reloading::new(settings, protocol, Purpose::Client, client_config).map(Self)
     }
 
-    /// Reads and checks the files again, without using them. It blocks.
+    /// Rereads and validates the files, without switching to them. This does blocking I/O.
     ///
     /// # Errors
     /// A file is missing or cannot be used.
@@ -52,23 +52,24 @@ impl Connector {
         Ok(FilesOnDisk { contents, renewed })
     }
 
-    /// Like [`Reload::reload`], with the result of [`read_files`](Self::read_files), or the reason not to use that.
+    /// Reloads like [`Reload::reload`], but from the result of [`read_files`](Self::read_files). An `Err` keeps the
+    /// current files in use, and appears in the status.
     pub fn load(&self, files: Result<&FilesOnDisk, &LoadError>) -> bool {
         self.0.load(files.map(|files| &files.contents))
     }
 
-    /// The host of `address`, which is `host:port`: the name that its certificate normally has.
+    /// Returns the host part of a `host:port` address, which is the name that the server's certificate normally has.
     #[must_use]
     pub fn host_of(address: &str) -> &str {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         host.trim_matches(['[', ']'])
     }
 
-    /// Performs the handshake, within [`HANDSHAKE_WITHIN`], and returns the server's certificate with the stream.
-    /// Unless it is pinned, that must be valid for `name`, a DNS name or an IP address.
+    /// Performs the handshake, within [`HANDSHAKE_TIMEOUT`], and returns the stream and the server's certificate.
+    /// Unless the certificate is pinned, it must be valid for `name`, a DNS name or an IP address.
     ///
     /// # Errors
-    /// The handshake failed, with its cause. Nothing of the caller's was sent.
+    /// The handshake failed. No application data was sent.
     pub async fn connect(
         &self,
         io: impl Io,
@@ -82,7 +83,8 @@ impl Connector {
         let connected = timeout(HANDSHAKE_WITHIN, connect).await;
         let connected = connected.map_err(|_| HandshakeError::stalled())?;
         let mut stream = connected.map_err(|error| self.failure(&error))?;
-        // In TLS 1.3 the refusal of our certificate arrives after the handshake, in place of the first data.
+        // In TLS 1.3, the server's refusal of the client certificate arrives after the handshake, in place of the first
+        // data.
         if self.0.protocol == Protocol::Grpc
             && let Ok(Err(error)) = timeout(FIRST_FRAME_WITHIN, stream.fill_buf()).await
         {
@@ -94,7 +96,8 @@ impl Connector {
         Ok((Box::new(stream), certificate))
     }
 
-    /// An alert does not say what is wrong with our certificate, so its known flaws are added.
+    /// Converts an I/O error into a handshake error. A TLS alert from the server does not say what is wrong with the
+    /// client certificate, so that certificate's known flaws are appended.
     fn failure(&self, error: &std::io::Error) -> HandshakeError {
         let mut failure = HandshakeError::of_io(error);
         let inner = error

@@ -1,4 +1,4 @@
-//! Errors of files and of handshakes, each with its cause in words.
+//! The errors from loading TLS files and from handshakes, with human-readable causes.
 
 use crate::certificate::date;
 use rustls::{AlertDescription, CertificateError, Error};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct LoadError {
     /// The setting that names the file: `certificate`, `key` or `ca`.
     pub setting: &'static str,
-    /// The file, and what is wrong with it.
+    /// The file's path, and a description of what is wrong with the file.
     pub text: String,
 }
 
@@ -24,7 +24,7 @@ impl LoadError {
     }
 }
 
-/// Why a handshake failed. The causes about a certificate apply to that of either end.
+/// Why a handshake failed. A cause that concerns a certificate may refer to the certificate of either end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Cause {
@@ -32,34 +32,35 @@ pub enum Cause {
     Expired,
     /// A certificate is not valid yet.
     NotYetValid,
-    /// The server's certificate is for another host, or a certificate on the peer port is not that of a node.
+    /// The server's certificate is for another host, or a client on the peer port has no node's name in its
+    /// certificate.
     WrongName,
     /// A certificate is self-signed, or signed by a CA that is not trusted.
     UnknownCa,
-    /// A certificate has none of the pinned fingerprints.
+    /// A certificate matches none of the pinned fingerprints.
     NotPinned,
-    /// A certificate's serial number is denied.
+    /// A certificate's serial number is on the deny list.
     Denied,
     /// A certificate is unusable for another reason.
     BadCertificate,
-    /// The client has no certificate, and needs one.
+    /// The server requires a client certificate, and the client has none.
     NoCertificate,
     /// The two ends have no TLS version, cipher or application protocol in common.
     NoCommonCipher,
     /// The other end does not speak TLS.
     Plaintext,
-    /// The handshake stalled.
+    /// The handshake did not complete within the timeout.
     Timeout,
     /// The other end closed the connection.
     Closed,
-    /// The client closed the connection without sending anything, as a probe of the port does.
+    /// The client closed the connection without sending anything, as a health check of the port does.
     Probe,
     /// Any other violation of the protocol.
     Other,
 }
 
 impl Cause {
-    /// Every cause, so that its counter can start at 0.
+    /// All causes, so that the metrics can start each cause's counter at 0.
     pub const ALL: &[Self] = &[
         Self::Expired,
         Self::NotYetValid,
@@ -77,7 +78,7 @@ impl Cause {
         Self::Other,
     ];
 
-    /// The cause as the label of a metric.
+    /// Returns the cause's label value in the metrics.
     #[must_use]
     pub const fn label(self) -> &'static str {
         match self {
@@ -99,13 +100,13 @@ impl Cause {
     }
 }
 
-/// A handshake failed. Text from the other end's certificate is quoted and escaped.
+/// A TLS handshake failed. Any text taken from the other end's certificate is quoted and escaped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("TLS handshake failed: {text}")]
 pub struct HandshakeError {
-    /// The cause.
+    /// The category of the failure.
     pub cause: Cause,
-    /// The cause in words.
+    /// A human-readable description of the failure.
     pub text: String,
 }
 
@@ -117,8 +118,8 @@ impl HandshakeError {
         }
     }
 
-    /// Finds a TLS failure in an I/O error. In TLS 1.3 a client learns that its certificate was refused only when it
-    /// first reads.
+    /// Extracts a TLS failure that an I/O error wraps, if any. This is useful after the handshake too, because in TLS
+    /// 1.3 a client learns only on its first read that its certificate was refused.
     #[must_use]
     pub fn within(error: &io::Error) -> Option<Self> {
         let inner = error.get_ref()?;
@@ -139,7 +140,8 @@ impl HandshakeError {
         Self::new(Cause::Timeout, text)
     }
 
-    /// Carries the error through a verifier of rustls.
+    /// Wraps the error so that a certificate verifier can return it through rustls, after which `of_rustls` recovers
+    /// it.
     pub(crate) fn into_rustls(self) -> Error {
         CertificateError::Other(rustls::OtherError(Arc::new(self))).into()
     }

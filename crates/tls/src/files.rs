@@ -1,4 +1,4 @@
-//! Reads and checks the PEM files of one end.
+//! Reads and validates the PEM files of one end of a connection: certificate, private key and CAs.
 
 use crate::certificate::{Certificate, date};
 use crate::chain::{Chain, REVERSED};
@@ -12,10 +12,10 @@ use rustls::sign::CertifiedKey;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Larger than a bundle of all public CAs.
+/// Maximum size of a PEM file, which is more than a bundle of all public CAs needs.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// The contents of the files, as they were read.
+/// The unparsed contents of the certificate, key and CA files, which are compared to detect changes.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Contents {
     certificate: Option<File>,
@@ -23,9 +23,10 @@ pub(crate) struct Contents {
     ca: Option<File>,
 }
 
-/// The files, parsed and checked.
+/// The parsed and validated contents of the certificate, key and CA files.
 pub(crate) struct Material {
-    /// This end's chain and key.
+    /// This end's chain and private key in the form for rustls, and its parsed leaf certificate. `None` if this end has
+    /// no certificate.
     pub(crate) own: Option<(Arc<CertifiedKey>, Certificate)>,
     pub(crate) roots: Option<Arc<RootCertStore>>,
     pub(crate) ca_expires_at_ms: Option<u64>,
@@ -47,7 +48,7 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 impl Certificate {
-    /// Reads all certificates of a PEM file; there is at least one.
+    /// Reads all certificates of a PEM file. The result is never empty.
     ///
     /// # Errors
     /// The file cannot be read, or has no valid certificate.
@@ -56,7 +57,8 @@ impl Certificate {
         Ok(found.into_iter().map(|(_, parsed)| parsed).collect())
     }
 
-    /// Reads a file as [`read`](Self::read) does, and gives each certificate the reasons for which it may be refused.
+    /// Reads a file as [`read`](Self::read) does, and pairs each certificate with the reasons why a verifier may refuse
+    /// it.
     ///
     /// # Errors
     /// The file cannot be read, or has no valid certificate.
@@ -111,14 +113,15 @@ impl File {
         };
         let unreadable = |error| file.error(&format!("cannot be read: {error}"));
         let metadata = std::fs::metadata(path).map_err(unreadable)?;
-        // A pipe or a device could block for ever, and cannot be read again.
+        // Refuse pipes and devices, which could block forever and cannot be reread for a reload.
         if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
             return Err(file.error("is not a regular file of at most 4 MiB"));
         }
         let bytes = std::fs::read(path).map_err(unreadable)?;
         let binary = "is not PEM text; convert DER or PKCS #12 to PEM with openssl";
         let text = ordo_wire::text::decode(&bytes).map_err(|_| file.error(binary))?;
-        // In concatenated files a section may follow a byte order mark or a line without an end, and would be skipped.
+        // Put each section on a new line. In concatenated files, a section may follow a byte order mark or an
+        // unterminated line, and the parser would skip it.
         file.text = text.replace("-----BEGIN ", "\n-----BEGIN ");
         Ok(file)
     }
@@ -145,7 +148,7 @@ impl File {
         if self.text.contains("ENCRYPTED PRIVATE KEY") || self.text.contains("4,ENCRYPTED") {
             return Err(self.error("is encrypted; decrypt it with `openssl pkey`"));
         }
-        // The parser's own error may quote the file.
+        // Discard the parser's error, which might quote the private key.
         let key = PrivateKeyDer::from_pem_slice(self.text.as_bytes());
         key.map_err(|_| self.error("contains no complete PEM private key"))
     }
@@ -159,7 +162,7 @@ pub(crate) fn certified(
     let signer = provider().key_provider.load_private_key(key.key()?);
     let supported = "is not a supported key: RSA of 2,048 to 8,192 bits, ECDSA P-256, P-384 or P-521, or Ed25519";
     let signer = signer.map_err(|_| key.error(supported))?;
-    // `CertifiedKey::keys_match` cannot read X.509 v1.
+    // Match the key to the certificate here, because `CertifiedKey::keys_match` cannot parse X.509 v1.
     let found = Chain::parse(chain.iter().map(|der| &**der));
     let position = signer.public_key().and_then(|key| found.position_of(&key));
     if position.is_some_and(|position| position > 0) {
@@ -183,7 +186,8 @@ pub(crate) fn certified(
     Ok((Arc::new(CertifiedKey::new(chain, signer)), own))
 }
 
-/// The trusted CAs, and when the next of them expires. One that has already expired is not trusted.
+/// Parses a CA file. Returns the trusted CAs, and the Unix time in milliseconds at which the first of them expires. CAs
+/// that have already expired are left out.
 fn roots(file: &File) -> Result<(Arc<RootCertStore>, u64), LoadError> {
     let mut roots = RootCertStore::empty();
     let mut expires_at_ms = u64::MAX;

@@ -16,36 +16,37 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
-/// Time by which validity begins early, for machines whose clocks are behind.
+/// How far a new certificate's validity is backdated, for machines whose clocks are behind.
 const BACKDATED: Duration = Duration::from_secs(3_600);
-/// RFC 5280's limit for a common name.
+/// RFC 5280's limit on the length of a common name.
 const NAME_CHARS_MAX: usize = 64;
 
-/// A certificate cannot be made.
+/// The reasons why a certificate cannot be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// A name or a host is invalid.
+    /// A name, a host or the validity period is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The CA's files cannot be used.
     #[error(transparent)]
     Load(#[from] LoadError),
-    /// Generating or signing failed.
+    /// Generating the key or signing the certificate failed.
     #[error("cannot make the certificate: {0}")]
     Sign(#[from] rcgen::Error),
 }
 
-/// Whom a certificate is for.
+/// The subject for which a certificate is issued.
 #[derive(Clone, Debug)]
 pub struct Subject {
-    /// Its common name.
+    /// The subject's common name.
     pub name: String,
-    /// DNS names and IP addresses. With any, the certificate is for a server as well as for a client.
+    /// The subject's DNS names and IP addresses. If there are any, the certificate is valid for a server as well as for
+    /// a client.
     pub hosts: Vec<String>,
 }
 
 impl Subject {
-    /// A client, whose identity is `cert:NAME`.
+    /// Creates the subject for a client whose identity is `cert:NAME`.
     #[must_use]
     pub fn client(name: &str) -> Self {
         Self {
@@ -54,7 +55,8 @@ impl Subject {
         }
     }
 
-    /// A node that clients reach at `hosts`, with the default name for the peer port.
+    /// Creates the subject for a node that clients reach at `hosts`. The subject also gets the node's default name,
+    /// which other nodes check on the peer port.
     #[must_use]
     pub fn node(node_id: u64, hosts: &[impl AsRef<str>]) -> Self {
         let name = node_name(NODE_NAME_DEFAULT, node_id);
@@ -66,21 +68,22 @@ impl Subject {
     }
 }
 
-/// A validity period from shortly before now.
+/// Returns a validity period that begins shortly before now, and ends `duration` from now.
 #[must_use]
 pub fn valid_for(duration: Duration) -> Range<SystemTime> {
     let now = SystemTime::now();
-    // The sum must not overflow; a period this long is refused when it is used.
+    // Cap the duration so that the sum cannot overflow. A period that long is refused later, when the certificate is
+    // issued.
     now - BACKDATED..now + duration.min(Duration::from_millis(TIME_MS_MAX))
 }
 
-/// A new certificate and its private key, in PEM.
+/// A newly issued certificate and its private key.
 pub struct Issued {
-    /// The certificate.
+    /// The certificate, in PEM.
     pub certificate_pem: String,
-    /// Its key.
+    /// The certificate's private key, in PEM.
     pub key_pem: String,
-    /// The certificate, parsed.
+    /// The parsed fields of the certificate.
     pub certificate: Certificate,
 }
 
@@ -105,7 +108,7 @@ impl Issued {
         ))
     }
 
-    /// Writes `STEM.crt`, and `STEM.key` with mode 0600, into `directory`. Each replaces an existing file in one step.
+    /// Writes `STEM.crt`, and `STEM.key` with mode 0600, into `directory`. Each file is replaced atomically.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -117,7 +120,7 @@ impl Issued {
         let path =
             |extension: &str, suffix: &str| directory.join(format!("{stem}.{extension}{suffix}"));
         for (extension, text, mode) in files {
-            // One that an interrupted run left might have another mode.
+            // Remove a temporary file left by an interrupted run, which might have other permissions.
             let _ = std::fs::remove_file(path(extension, ".new"));
             let mut options = OpenOptions::new();
             let options = options.write(true).create_new(true).mode(mode);
@@ -132,7 +135,7 @@ impl Issued {
     }
 }
 
-/// A CA with its key.
+/// A certificate authority with its private key, which can issue certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// The CA's own certificate.
@@ -140,7 +143,8 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes a CA. Its name gets a random suffix, because OpenSSL confuses CAs of the same name in one bundle.
+    /// Creates a CA, and returns it with its certificate and key. The CA's name gets a random suffix, because OpenSSL
+    /// confuses CAs of the same name in one bundle.
     ///
     /// # Errors
     /// The name is invalid.
@@ -165,7 +169,7 @@ impl Authority {
         Ok((authority, issued))
     }
 
-    /// Reads a CA: the first certificate of one file, and its PKCS #8 key.
+    /// Loads a CA from the first certificate in the file `certificate` and the PKCS #8 key in the file `key`.
     ///
     /// # Errors
     /// A file cannot be used, or the certificate has expired or is not that of a CA.
@@ -185,7 +189,7 @@ impl Authority {
         })
     }
 
-    /// Makes a key and a certificate for it.
+    /// Generates a key for `subject`, and issues a certificate for that key.
     ///
     /// # Errors
     /// A name or a host is invalid.

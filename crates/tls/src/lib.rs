@@ -1,8 +1,8 @@
-//! TLS 1.2 and 1.3 for every port of Ordo, on rustls.
+//! TLS 1.2 and 1.3 for every port of Ordo, built on rustls.
 //!
-//! An [`Acceptor`] serves and a [`Connector`] dials. Both read their PEM files again on [`Reload::reload`]; connections
-//! that are open keep what they were made with. Sessions are never resumed, so every connection is checked against the
-//! current files and the current time.
+//! An [`Acceptor`] is the server side, and a [`Connector`] the client side. Both reread their PEM files on
+//! [`Reload::reload`], which does not affect open connections. Sessions are never resumed, so every new connection is
+//! checked against the current files and the current time.
 
 mod acceptor;
 mod certificate;
@@ -29,10 +29,10 @@ pub use verifier::with_presented_certificate;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Time limit for a handshake.
+/// Timeout for a TLS handshake.
 pub const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 
-/// A byte stream in both directions. What is written to a TLS stream is sent only once it is flushed.
+/// A bidirectional byte stream. Callers must flush, because a TLS stream may buffer written bytes until then.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}

@@ -1,9 +1,11 @@
-//! Checks this end's own certificate before it is used.
+//! Validates this end's own certificate before it is used.
 //!
-//! On the peer port the other end has the same rules and CAs, so a handshake in memory decides. A node's client port
-//! that requires TLS refuses what Ordo's own clients would. Elsewhere the other end is unknown: it may pin the
-//! certificate, check less, or not ask for it. There a flaw is a warning, and keeps a renewal from replacing a
-//! certificate that did not have it. The same holds for the peer port of a node without peers.
+//! How strict the check is depends on what is known about the other end:
+//! - On the peer port, other nodes have the same rules and CAs, so an in-memory handshake decides.
+//! - On a node's client port that requires TLS, a certificate is refused if Ordo's own clients would refuse it.
+//! - Elsewhere the other end is unknown, and may pin the certificate, check less, or not ask for one. A flaw is then
+//!   only a warning, except that a renewal may not introduce a flaw that the certificate in use lacks. The same applies
+//!   to the peer port of a node without peers.
 
 use crate::acceptor::server_config;
 use crate::certificate::Certificate;
@@ -18,24 +20,26 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{ClientConnection, Connection, Error, RootCertStore, ServerConnection};
 use std::sync::Arc;
 
-/// Flights of each end. TLS 1.3 needs two.
+/// Maximum number of flights (batches of TLS handshake messages) that each end sends in the in-memory handshake. TLS
+/// 1.3 needs two.
 const FLIGHTS_MAX: usize = 8;
 
-/// A certificate that has passed the checks.
+/// This end's own certificate after validation, with the flaws that were tolerated.
 #[derive(Clone)]
 pub(crate) struct Checked {
-    /// It ends when the first certificate of its chain expires.
+    /// The leaf certificate, with `not_after_ms` lowered to the earliest expiry in its chain.
     pub(crate) certificate: Certificate,
     chain: Vec<CertificateDer<'static>>,
     is_served: bool,
-    /// Why some verifiers would refuse it.
+    /// The flaws for which some verifiers would refuse the certificate. A renewal may not add another kind of flaw.
     doubts: Vec<Finding>,
-    /// The doubts that are worth a sentence without a previous certificate to compare with.
+    /// Human-readable texts for the flaws that always deserve a warning. The other flaws matter only when a renewal is
+    /// compared with this certificate.
     pub(crate) warnings: Vec<String>,
 }
 
 impl Checked {
-    /// `None` if this end has no certificate.
+    /// Validates this end's own certificate. Returns `None` if this end has no certificate.
     pub(crate) fn new(
         settings: &Settings,
         protocol: Protocol,
@@ -85,7 +89,8 @@ impl Checked {
         {
             return Err(refusal(settings, &text));
         }
-        // A partner whose certificate is pinned here probably pins ours.
+        // If this certificate is self-signed, or the partner's is pinned, the partner probably pins this one and
+        // ignores its flaws.
         let is_pinned = protocol != Protocol::Grpc
             && (chain.is_self_signed() || !settings.fingerprints.is_empty());
         let warning = |finding: &Finding| refusal(settings, &finding.text).text;
@@ -114,7 +119,8 @@ impl Checked {
         if chain.is_self_signed() {
             doubt(Flaw::SelfSigned, "is self-signed".to_owned());
         }
-        // The CA of a partner's server says nothing about the certificates that this partner accepts.
+        // For an MLLP or HTTP client, `ca` verifies the partner's server, and says nothing about which client
+        // certificates that partner accepts.
         let is_own_ca = purpose == Purpose::Server || protocol == Protocol::Grpc;
         let roots_of_own = if is_own_ca {
             material.roots.as_ref()
@@ -127,7 +133,8 @@ impl Checked {
         Ok(Some(checked(doubts, warnings)))
     }
 
-    /// Refuses a renewal that may fail where the `previous` certificate works.
+    /// Refuses this certificate as a renewal if it may fail where the `previous` one works: it has a new kind of flaw,
+    /// or has lost its intermediate CA or all its host names. An expired certificate may be replaced by anything.
     pub(crate) fn check_replaces(
         &self,
         previous: &Self,
@@ -172,7 +179,7 @@ impl Checked {
         let names = &previous.certificate.names;
         let is_kept =
             |name: &String| self.certificate.has_name(name) || is_valid_for(&self.chain[0], name);
-        // A wildcard does not tell which hosts are in use.
+        // A wildcard does not reveal which host names are in use, so the names cannot be compared.
         let is_known = !names.is_empty() && !names.iter().any(|name| name.starts_with('*'));
         self.is_served && is_known && !names.iter().any(is_kept)
     }
@@ -187,9 +194,11 @@ fn refusal(settings: &Settings, text: &str) -> LoadError {
     LoadError::new("certificate", format!("{path:?} {text}"))
 }
 
-/// The findings for which nodes and Ordo's commands refuse a certificate, as a text that completes "the certificate".
+/// Describes the findings for which Ordo's nodes and commands would refuse a certificate, worded to follow "the
+/// certificate". Returns `None` if there are no such findings.
 fn refused_by_ordo(findings: &[Finding]) -> Option<String> {
-    // What follows the issuer may be a cross-signed copy of a CA that the other end trusts directly.
+    // Ignore certificates beyond the direct issuer, which may be cross-signed copies of a CA that the other end trusts
+    // directly.
     let is_refused = |finding: &&Finding| finding.depth <= 1 && finding.flaw != Flaw::MayNotSign;
     joined(findings.iter().filter(is_refused))
 }
@@ -230,8 +239,9 @@ fn untrusted(settings: &Settings, chain: &Chain<'_>, now_ms: u64) -> String {
     )
 }
 
-/// Why a node with the same settings would refuse this one, as a server or as a client, in a text that completes "the
-/// certificate". A missing name is an error.
+/// Runs an in-memory handshake to check whether a node with the same settings would accept this certificate, from both
+/// a server and a client. Returns the reason for a refusal, worded to follow "the certificate", or `None` on success.
+/// Fails if the certificate lacks the node's `name`.
 fn check_as_peer(
     settings: &Settings,
     material: &Material,
@@ -287,7 +297,7 @@ fn check_as_peer(
     Ok(Some(text))
 }
 
-/// Passes the records of a handshake between its two ends.
+/// Runs a TLS handshake in memory, by passing records between the two ends until both have finished.
 fn complete(mut ends: [Connection; 2]) -> Result<(), Error> {
     let failed = |error: std::io::Error| Error::General(error.to_string());
     for _ in 0..2 * FLIGHTS_MAX {

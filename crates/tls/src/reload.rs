@@ -1,4 +1,5 @@
-//! Follows changes of the files. They are compared by content, which also works for replaced links and old dates.
+//! Reloads TLS files when they change. Changes are detected by comparing contents, which also works for replaced
+//! symbolic links and for files with old timestamps.
 
 use crate::certificate::Certificate;
 use crate::chain::Purpose;
@@ -9,32 +10,34 @@ use crate::settings::{Protocol, Settings};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Interval at which files are read again.
+/// Interval at which the TLS files are polled for changes.
 pub const RELOAD_EVERY: Duration = Duration::from_secs(1);
 
-/// The files in use.
+/// The status of the TLS files in use: expiry times, warnings and the last reload error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileStatus {
-    /// This end's certificate. If one of its intermediate CAs expires before it, `not_after_ms` is that time.
+    /// This end's certificate. If an intermediate CA expires before the certificate, `not_after_ms` is the CA's expiry
+    /// time.
     pub certificate: Option<Certificate>,
-    /// When the next of the trusted CAs expires, in milliseconds since 1970.
+    /// When the first of the trusted CAs expires, in milliseconds since 1970.
     pub ca_expires_at_ms: Option<u64>,
-    /// Set while the files on disk cannot be used, and the previous ones still are.
+    /// Why the files on disk cannot be used. While this is set, the previously loaded files stay in use.
     pub error: Option<LoadError>,
-    /// Why some clients or servers may refuse the certificate.
+    /// Human-readable reasons why some clients or servers may refuse this end's certificate.
     pub warnings: Vec<String>,
 }
 
-/// Something that is configured from files.
+/// A component that is configured from files, and can reload them at run time.
 pub trait Reload: Send + Sync + 'static {
-    /// Reads the files, and uses them from now on if they have changed and are valid. Returns true if so. It blocks.
+    /// Rereads the files, and switches to them if they have changed and are valid. Returns true if it switched. This
+    /// does blocking I/O.
     fn reload(&self) -> bool;
 
-    /// The files in use.
+    /// Returns the status of the files in use.
     fn status(&self) -> FileStatus;
 }
 
-/// Reloads all of these every second, on a thread that may block. Never returns.
+/// Reloads every component in `all` once a second, on the blocking thread pool. Never returns.
 pub async fn watch(all: Vec<Arc<dyn Reload>>) {
     let all: Arc<[_]> = all.into();
     loop {
@@ -45,14 +48,14 @@ pub async fn watch(all: Vec<Arc<dyn Reload>>) {
                 files.reload();
             }
         };
-        // It fails only while the runtime shuts down.
+        // The task fails only while the runtime is shutting down.
         let _ = tokio::task::spawn_blocking(reload).await;
     }
 }
 
 type Build<T> = fn(&Settings, Protocol, &Material) -> Result<T, LoadError>;
 
-/// A configuration of rustls, and the files that it was built from.
+/// A rustls configuration that is rebuilt when the files behind it change.
 pub(crate) struct Reloading<T> {
     pub(crate) settings: Settings,
     pub(crate) protocol: Protocol,
@@ -124,7 +127,8 @@ impl<T> Reloading<T> {
         self.loaded().status.clone()
     }
 
-    /// What it would be with these files. `None` if it has them already.
+    /// Builds a replacement for `self` from `contents`, and checks that the new certificate may replace the current
+    /// one. Returns `None` if the current configuration is up to date.
     pub(crate) fn renewed(&self, contents: &Contents) -> Result<Option<Self>, LoadError> {
         if !self.loaded().is_outdated(contents) {
             return Ok(None);
@@ -149,7 +153,8 @@ impl<T> Reloading<T> {
         self.load(Contents::read(&self.settings).as_ref())
     }
 
-    /// Uses these files from now on if they have changed and are valid, and returns true if so. Keeps an error.
+    /// Switches to the files in `read` if they have changed and are valid, and returns true in that case. An error is
+    /// logged once and kept in the status, and the previous files stay in use.
     pub(crate) fn load(&self, read: Result<&Contents, &LoadError>) -> bool {
         let changed = read
             .map_err(LoadError::clone)
@@ -182,8 +187,9 @@ impl<T> Reloading<T> {
 }
 
 impl<T> Loaded<T> {
-    /// Returns true if the files have changed, or a CA has expired: webpki does not check the dates of those. After the
-    /// clock was set back, a CA that was left out may be valid again.
+    /// Returns true if the configuration must be rebuilt. That is the case if the files have changed, or if a trusted
+    /// CA has expired, because webpki does not check the dates of trust anchors. It is also the case after the clock
+    /// was set back, because a CA that was left out as expired may be valid again.
     fn is_outdated(&self, contents: &Contents) -> bool {
         let valid = self.at_ms..=self.status.ca_expires_at_ms.unwrap_or(u64::MAX);
         *contents != self.contents || !valid.contains(&now_ms())

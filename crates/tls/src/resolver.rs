@@ -1,8 +1,8 @@
-//! Resolves the nodes' names, and keeps their last addresses for when DNS fails or hangs.
+//! Resolves the host names of nodes, and falls back to their last known addresses when DNS fails or hangs.
 //!
-//! Every new connection asks the system again, so a changed address needs no expiry. A lookup cannot be cancelled, so
-//! each name has one at a time, on a thread of its own: a runtime would wait for its blocking tasks when it shuts down.
-//! An answer that comes too late for one connection serves the next.
+//! Every new connection starts a fresh lookup, so the cached addresses need no expiry. A lookup cannot be cancelled, so
+//! each name has at most one in flight. Lookups run on plain threads, because a runtime would wait for its blocking
+//! tasks at shutdown. A result that comes too late for one connection is used by the next.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,15 +12,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Time from the start of a lookup for which connections wait, if the name has no addresses yet.
+/// How long connections wait for a DNS lookup, counted from its start, if the name has no cached addresses.
 pub const RESOLVE_WITHIN: Duration = Duration::from_millis(1_500);
-/// The same if it has some. Workers have 200 ms to reach a new leader.
+/// How long connections wait for a DNS lookup before they fall back to cached addresses. This is short, because workers
+/// have only 200 ms to reach a new leader.
 const REFRESH_WITHIN: Duration = Duration::from_millis(50);
 const NAMES_MAX: usize = 64;
 
 type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
-/// The last addresses of each name.
+/// A DNS resolver that caches the last addresses of each name, as a fallback.
 pub struct Resolver {
     look_up: Arc<LookUp>,
     hosts: Mutex<BTreeMap<String, watch::Sender<Host>>>,
@@ -28,16 +29,16 @@ pub struct Resolver {
 
 #[derive(Default)]
 struct Host {
-    /// The last answer, with port 0.
+    /// The addresses from the last successful lookup, with port 0.
     addresses: Vec<SocketAddr>,
-    /// The start of the lookup that is running.
+    /// When the lookup in flight started. `None` if no lookup is in flight.
     asked_at: Option<Instant>,
-    /// Why the last lookup failed.
+    /// The error of the last lookup, if that lookup failed.
     error: Option<io::Error>,
 }
 
 impl Resolver {
-    /// Creates one that asks the system's resolver.
+    /// Creates a resolver that uses the operating system's DNS lookup.
     pub fn system() -> Self {
         Self::new(Arc::new(|name| Ok((name, 0).to_socket_addrs()?.collect())))
     }
@@ -47,7 +48,8 @@ impl Resolver {
         Self { look_up, hosts }
     }
 
-    /// The addresses of a name. [`Self::trouble`] explains an error.
+    /// Returns the addresses of a name, falling back to cached ones if the lookup fails or is slow. After an error,
+    /// [`Self::describe_problem`] gives the reason.
     pub async fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
         let mut host = self.refresh(name).subscribe();
         let deadline = host.borrow().deadline();
@@ -66,7 +68,7 @@ impl Resolver {
         self.refresh(name);
     }
 
-    /// A sentence if the last lookup of a name has failed or is unanswered.
+    /// Returns a human-readable explanation if the last lookup of `name` has failed, or the current one is overdue.
     pub fn trouble(&self, name: &str) -> Option<String> {
         let hosts = self.hosts();
         let host = hosts.get(name)?.borrow();
@@ -79,7 +81,7 @@ impl Resolver {
         }
     }
 
-    /// Starts a lookup, unless one is running.
+    /// Starts a lookup of `name` unless one is in flight. Returns the channel that holds the name's state.
     fn refresh(&self, name: &str) -> watch::Sender<Host> {
         let mut hosts = self.hosts();
         if hosts.len() >= NAMES_MAX && !hosts.contains_key(name) {
@@ -118,7 +120,7 @@ impl Resolver {
 }
 
 impl Host {
-    /// The time until which connections wait for the lookup that is running.
+    /// Returns the time until which connections wait for the lookup in flight, or `None` if there is no such lookup.
     fn deadline(&self) -> Option<Instant> {
         let limit = if self.addresses.is_empty() {
             RESOLVE_WITHIN

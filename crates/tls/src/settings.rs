@@ -1,4 +1,4 @@
-//! What one end of a connection presents, and whom it trusts.
+//! The TLS settings of one end of a connection: which certificate it presents, and whom it trusts.
 
 use crate::certificate::{Fingerprint, Serial};
 use rustls::pki_types::ServerName;
@@ -9,7 +9,7 @@ use std::str::FromStr;
 /// The default pattern for the DNS name that a node's certificate must have on the peer port.
 pub const NODE_NAME_DEFAULT: &str = "ordo-node-{id}";
 
-/// The name of a node according to `pattern`, in which `{id}` stands for its number.
+/// Returns a node's certificate name: `pattern` with `{id}` replaced by the node id.
 #[must_use]
 pub fn node_name(pattern: &str, node_id: u64) -> String {
     pattern.replace("{id}", &node_id.to_string())
@@ -21,33 +21,34 @@ pub fn is_host(name: &str) -> bool {
     ServerName::try_from(name).is_ok()
 }
 
-/// Returns true if `pattern` gives `name` for some node.
+/// Returns true if `name` matches `pattern`, with some node id in place of `{id}`.
 pub(crate) fn is_node_name(pattern: &str, name: &str) -> bool {
     let Some(rest) = pattern.find("{id}").and_then(|at| name.get(at..)) else {
         return pattern.eq_ignore_ascii_case(name);
     };
-    // The pattern may continue with a digit, so every length is tried. A `u64` has at most 20 digits.
+    // The pattern may have a digit right after `{id}`, so every length of the id is tried. A `u64` has at most 20
+    // digits.
     let mut ids = (1..=20).filter_map(|digits| rest.get(..digits)?.parse().ok());
     ids.any(|node_id| node_name(pattern, node_id).eq_ignore_ascii_case(name))
 }
 
-/// Whether TLS, or a client certificate, is used.
+/// Whether a feature, either TLS itself or the client certificate, is off, optional or required.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
-    /// Never.
+    /// The feature is never used.
     #[default]
     Off,
-    /// If the other side has it.
+    /// The feature is used if the other end offers it.
     Optional,
-    /// Always.
+    /// A connection without the feature is refused.
     Required,
 }
 
 impl Mode {
-    /// The values that a configuration may have.
+    /// Describes the valid values of a mode, for configuration errors.
     pub const ALLOWED: &str = "\"off\", \"optional\" or \"required\"";
 
-    /// The value as a configuration has it.
+    /// Returns the mode as it is spelled in a configuration file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -74,14 +75,14 @@ impl fmt::Display for Mode {
     }
 }
 
-/// The protocol inside TLS.
+/// The application protocol that runs over TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// gRPC, which is HTTP/2.
     Grpc,
     /// HTTP/1.1.
     Http,
-    /// HL7's minimal lower layer protocol.
+    /// HL7's Minimal Lower Layer Protocol.
     Mllp,
 }
 
@@ -95,32 +96,33 @@ impl Protocol {
     }
 }
 
-/// Settings of one listener, or of outgoing connections.
+/// The TLS settings of one listener, or of outgoing connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// For a listener: whether it also accepts plaintext. A [`Connector`](crate::Connector) always uses TLS.
+    /// Whether a listener requires TLS or also accepts plaintext. A [`Connector`](crate::Connector) always uses TLS.
     pub mode: Mode,
-    /// PEM file with this end's certificate, followed by any intermediate CAs. A listener needs one.
+    /// PEM file with this end's certificate, followed by any intermediate CAs. Required for a listener.
     pub certificate: Option<PathBuf>,
-    /// PEM file with its unencrypted private key.
+    /// PEM file with the certificate's unencrypted private key.
     pub key: Option<PathBuf>,
     /// PEM file with the CAs that may sign the other end's certificate.
     pub ca: Option<PathBuf>,
-    /// If there are any, the other end's certificate must be one of these, whatever its CA and names.
+    /// The fingerprints of pinned certificates. If there are any, the other end's certificate must match one of them,
+    /// and its CA and host names are not checked.
     pub fingerprints: Vec<Fingerprint>,
-    /// Certificates of the other end that are refused.
+    /// The serial numbers of certificates that are refused when the other end presents them.
     pub denied_serials: Vec<Serial>,
-    /// For a listener: whether it asks for client certificates.
+    /// Whether a listener asks clients for a certificate, and whether it requires one.
     pub client_certificate: Mode,
-    /// For the peer port: a client's certificate must have one of these names, in which `{id}` stands for any node's
-    /// number. Empty on other ports.
+    /// Name patterns, one of which a client's certificate must match on the peer port. `{id}` stands for any node id.
+    /// Empty on other ports.
     pub node_names: Vec<String>,
-    /// For the peer port: a name that this end's own certificate must have, also after a reload. The files must then
-    /// also pass a handshake with themselves.
+    /// On the peer port, the name that this node's own certificate must have, at startup and after a reload. If this is
+    /// set, the files must also pass an in-memory handshake against themselves.
     pub own_name: Option<String>,
-    /// For the peer port: no other node is configured, so a failure of that handshake is a warning.
+    /// True if this is the peer port and no other node is configured. A failure of the in-memory handshake that tests
+    /// this node's own certificate is then only a warning.
     pub is_alone: bool,
-    /// For a listener: the host at which clients are instructed to reach it. A renewed certificate must stay valid for
-    /// it.
+    /// The host name that a listener advertises to clients. A renewed certificate must stay valid for this host.
     pub own_host: Option<String>,
 }

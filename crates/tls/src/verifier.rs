@@ -1,4 +1,4 @@
-//! Checks the other end's certificate: against the CAs with webpki, or against pinned fingerprints.
+//! Verifies the other end's certificate, either against the CAs with webpki or against pinned fingerprints.
 
 use crate::certificate::Certificate;
 use crate::chain::{Chain, Finding, Flaw, ONLY_COMMON_NAME, Purpose, REVERSED, joined};
@@ -24,15 +24,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
-/// Intermediate CAs of the other end that are searched for the cause of a refusal.
+/// Maximum number of the other end's intermediate CAs that are examined to explain a failed verification.
 const EXPLAINED_MAX: usize = 16;
 
 tokio::task_local! {
     static PRESENTED: Cell<Option<Certificate>>;
 }
 
-/// Runs a server's handshake, and also returns the certificate that the client has presented, whether or not it is valid.
-/// rustls keeps a certificate only after its verification.
+/// Runs a server's handshake, and also returns the certificate that the client presented, even an invalid one. rustls
+/// itself exposes a certificate only after a successful verification.
 pub async fn with_presented_certificate<T>(
     handshake: impl Future<Output = T>,
 ) -> (T, Option<Certificate>) {
@@ -40,11 +40,12 @@ pub async fn with_presented_certificate<T>(
     PRESENTED.scope(Cell::new(None), run).await
 }
 
-/// Verifies servers and clients.
+/// A rustls verifier for both server and client certificates.
 #[derive(Debug)]
 pub(crate) struct Verifier {
     settings: Settings,
-    /// `None` if certificates are pinned.
+    /// The trusted CAs, and webpki's verifier for client certificates signed by them. `None` if certificates are pinned
+    /// instead.
     cas: Option<(Arc<RootCertStore>, Arc<dyn ClientCertVerifier>)>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -72,14 +73,16 @@ impl Verifier {
         }))
     }
 
-    /// Checks the serial number, and with pins everything else that is checked at all.
+    /// Parses the other end's certificate and checks it against the denied serial numbers. If certificates are pinned,
+    /// also checks the fingerprint and the validity period. Otherwise the caller must still verify the chain.
     fn check(&self, der: &CertificateDer<'_>, now: UnixTime) -> Result<Certificate, Error> {
         let certificate = Certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
         if self.settings.denied_serials.contains(&certificate.serial) {
             return Err(CertificateError::Revoked.into());
         }
         if self.cas.is_some() {
-            // webpki has an obscure error for what `openssl req -x509` makes.
+            // `openssl req -x509` makes a self-signed certificate that is marked as a CA. Report that as an unknown
+            // issuer, because webpki's own error is obscure.
             return if certificate.is_ca {
                 Err(CertificateError::UnknownIssuer.into())
             } else {
@@ -155,7 +158,8 @@ impl Verifier {
         }
     }
 
-    /// Replaces an error that does not name its cause.
+    /// Replaces a vague verification error with one that names the flaw in the other end's chain, if such a flaw is
+    /// found.
     fn explain(
         &self,
         error: Error,
@@ -183,8 +187,8 @@ impl Verifier {
         HandshakeError::new(cause, format!("{OTHER_CERTIFICATE} {text}")).into_rustls()
     }
 
-    /// Checks that the other end has the key of its certificate. Of a pinned one only the key is read, because webpki
-    /// cannot parse X.509 v1.
+    /// Verifies the handshake signature, which proves that the other end holds its certificate's private key. For a
+    /// pinned certificate only the public key is extracted, because webpki cannot parse X.509 v1.
     fn check_signature(
         &self,
         version: ProtocolVersion,
@@ -231,7 +235,8 @@ impl Verifier {
         })
     }
 
-    /// rustls has this only for TLS 1.3. In TLS 1.2 a scheme does not name the curve, so it has several algorithms.
+    /// Verifies a TLS 1.2 handshake signature against a raw public key, which rustls offers only for TLS 1.3. A TLS 1.2
+    /// signature scheme does not name the curve, so the algorithm is chosen to match the key.
     fn check_tls12_with_raw_key(
         &self,
         message: &[u8],
@@ -309,7 +314,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // The scope is missing where nobody asks for the certificate.
+        // This fails harmlessly if the handshake is not running inside `with_presented_certificate`.
         let _ = PRESENTED.try_with(|presented| presented.set(Certificate::parse(end_entity)));
         match self.check_client(end_entity, intermediates, now) {
             Ok(()) => Ok(ClientCertVerified::assertion()),

@@ -1,4 +1,4 @@
-//! An `ordo web` process for local nodes that are left running.
+//! Starts the web console (`ordo web`) for a local cluster that is left running.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -15,24 +15,24 @@ use tokio::time::{Instant, sleep};
 
 use super::{Nodes, START_MAX, Security};
 
-/// A console that runs on after this process.
+/// A web console process that outlives this process.
 pub struct Console {
-    /// Its process id.
+    /// The console's process id.
     pub pid: u32,
-    /// Its address for a browser.
+    /// The URL at which a browser reaches the console.
     pub url: String,
-    /// The file with an admin's token to log in with, if the nodes are secure.
+    /// The file with an admin token for logging in. `None` if the cluster runs without access control.
     pub token_file: Option<PathBuf>,
 }
 
-/// What `ordo web` prints when it listens.
+/// The JSON object that `ordo web` prints once it is listening.
 #[derive(Deserialize)]
 struct Listening {
     url: String,
 }
 
 impl Nodes {
-    /// Starts a console for these nodes on a free port of loopback, and waits until it listens.
+    /// Starts a web console for this cluster on a free loopback port, and waits until the console is listening.
     pub async fn start_console(&self) -> Result<Console> {
         let [printed, log] =
             ["console.json", "console.log"].map(|name| self.directory.path().join(name));
@@ -46,7 +46,7 @@ impl Nodes {
             "--cluster",
         ]);
         command.arg(self.addresses().join(","));
-        // The caller's credentials are meant for another cluster.
+        // Drop the inherited `ORDO_` variables: the user's credentials are meant for another cluster.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"ORDO_") {
                 command.env_remove(name);

@@ -1,4 +1,4 @@
-//! One local node: its addresses, files and process. The end-to-end tests build their clusters from it too.
+//! One local node: its addresses, files and process. The end-to-end tests also build their clusters from this type.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -12,32 +12,33 @@ use tokio::time::{Instant, sleep};
 
 use super::Process;
 
-/// Time limit for starting a node; far longer than it takes.
+/// Timeout for a node's startup, far longer than a startup normally takes.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);
 
 /// A node on this machine.
 #[derive(Debug)]
 pub struct Node {
-    /// Its number in the cluster.
+    /// The node's id in the cluster.
     pub id: u64,
-    /// Address for clients.
+    /// The node's address for clients.
     pub public: SocketAddr,
-    /// Address for other nodes.
+    /// The node's address for the other nodes.
     pub peer: SocketAddr,
-    /// Address for health and metrics.
+    /// The address of the node's health and metrics endpoints.
     pub http: SocketAddr,
-    /// Its data directory.
+    /// The node's data directory.
     pub data: PathBuf,
-    /// Its configuration file.
+    /// The node's configuration file.
     pub config: PathBuf,
-    /// File with its output, over all its starts.
+    /// The file that collects the node's standard output and error, across restarts.
     pub log: PathBuf,
-    /// Its process, once it was started.
+    /// The node's process. `None` before the start, and after the process was taken to be stopped.
     pub process: Option<Process>,
 }
 
 impl Node {
-    /// Describes a node for every three addresses, numbered from 1, with its files in `directory`.
+    /// Creates one node for every three addresses (client, peer and HTTP), with ids from 1 and files in `directory`.
+    /// Nothing is written or started.
     pub fn all_at(addresses: &[SocketAddr], directory: &Path) -> Vec<Self> {
         let node = |(id, addresses): (u64, &[SocketAddr])| Self {
             id,
@@ -52,7 +53,7 @@ impl Node {
         (1..).zip(addresses.chunks_exact(3)).map(node).collect()
     }
 
-    /// Writes its configuration, which lists `members` as peers and ends with the tables in `extra`.
+    /// Writes the node's configuration file, which lists `members` as peers and ends with the TOML tables in `extra`.
     pub fn configure<'a>(
         &self,
         members: impl IntoIterator<Item = &'a Self>,
@@ -72,7 +73,7 @@ impl Node {
         Ok(std::fs::write(&self.config, text + extra)?)
     }
 
-    /// Starts `serve` with these flags. `ordo` is a command that runs the program, and has no subcommand yet.
+    /// Starts the node by running `serve` with `flags`. `ordo` is the command for the executable, without a subcommand.
     pub fn serve(&mut self, mut ordo: Command, flags: &[&str]) -> Result<&mut Process> {
         ensure!(self.process.is_none(), "node {} runs already", self.id);
         let log = File::options().create(true).append(true).open(&self.log)?;
@@ -83,7 +84,7 @@ impl Node {
         Ok(self.process.insert(process))
     }
 
-    /// Waits until it answers.
+    /// Waits until the node responds to a status request. Fails if the process exits or the startup times out.
     pub async fn wait_up(&mut self, admin: &Admin) -> Result<()> {
         let id = self.id;
         let address = self.public.to_string();
@@ -102,17 +103,17 @@ impl Node {
         Ok(())
     }
 
-    /// Id of its process, while it runs.
+    /// Returns the node's process id, or `None` if the node has no process.
     pub fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(Process::id)
     }
 
-    /// Takes its process, so that it can be started again.
+    /// Takes the process out of the node, which can then be started again.
     pub fn take_process(&mut self) -> Result<Process> {
         self.process.take().context("the node is not running")
     }
 
-    /// Its output so far.
+    /// Returns everything that the node has logged so far.
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }

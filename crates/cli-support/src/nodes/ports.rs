@@ -1,7 +1,8 @@
 //! Chooses ports for servers that start later.
 //!
-//! Nothing here listens. A child that another thread is starting has a copy of every socket until its `exec`, so a
-//! listener can outlive its `drop`, and the server then fails with "Address already in use".
+//! This module never listens on a port to test it. A child process that another thread is spawning holds a copy of
+//! every socket until its `exec`, so a listener could outlive its `drop`, and the server would then fail with "Address
+//! already in use".
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -22,7 +23,8 @@ pub fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Finds `count` different loopback addresses that nobody listens on, among `ports`.
+/// Finds `count` distinct loopback addresses that nobody listens on, among `ports`. Returns `None` if there are too
+/// few.
 pub fn free_addresses(ports: impl Iterator<Item = u16>, count: usize) -> Option<Vec<SocketAddr>> {
     let mut candidates = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let mut found = Vec::new();
@@ -34,13 +36,13 @@ pub fn free_addresses(ports: impl Iterator<Item = u16>, count: usize) -> Option<
     Some(found)
 }
 
-/// Keeps two demos from choosing the same port, which looks free before its node starts and while it is down. The UDP
-/// port of the same number serves as the lock.
+/// Locks that keep two local clusters from choosing the same TCP port, which looks free before its node starts and
+/// while the node is down. A socket bound to the UDP port of the same number serves as the lock.
 #[derive(Debug, Default)]
 pub(super) struct Claims(Vec<UdpSocket>);
 
 impl Claims {
-    /// Returns true if nobody had claimed the port. The claim lasts until this is dropped.
+    /// Tries to claim a port, and returns false if it is already claimed. The claim lasts until `self` is dropped.
     pub(super) fn claim(&mut self, port: u16) -> bool {
         let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port));
         lock.map(|lock| self.0.push(lock)).is_ok()

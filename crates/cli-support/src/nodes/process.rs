@@ -3,7 +3,7 @@
 use std::io;
 use std::process::{Child, Command, ExitStatus};
 
-/// A child process, which is killed when this is dropped.
+/// A child process that is killed when this value is dropped, unless it was detached.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -11,7 +11,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a command.
+    /// Spawns `command` as a child process.
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
         Ok(Self {
             child: command.spawn()?,
@@ -19,22 +19,22 @@ impl Process {
         })
     }
 
-    /// Lets it run on after this is dropped.
+    /// Lets the process keep running after `self` is dropped.
     pub(super) fn detach(&mut self) {
         self.is_detached = true;
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Its exit status, if it has ended.
+    /// Returns the exit status without blocking, or `None` if the process is still running.
     pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         self.child.try_wait()
     }
 
-    /// Sends SIGKILL, and blocks until it has ended.
+    /// Sends SIGKILL, and blocks until the process has exited.
     pub fn kill(&mut self) -> io::Result<()> {
         self.child.kill()?;
         self.child.wait().map(drop)
@@ -44,7 +44,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if !self.is_detached {
-            // Nobody is left to handle an error.
+            // `drop` cannot report an error.
             let _ = self.kill();
         }
     }

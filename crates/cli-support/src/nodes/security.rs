@@ -1,4 +1,4 @@
-//! The certificates and tokens of a local cluster, and the part of its configuration that requires TLS and roles.
+//! The certificates and tokens of a local cluster, and the configuration tables that turn on TLS and access control.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,32 +8,33 @@ use ordo_client::proto::RoleGrant;
 use ordo_client::{Admin, CallError, Credentials, Reason, Secret};
 use ordo_tls::issue::{Authority, Issued, Subject, valid_for};
 
-/// Common name of the first admin's certificate.
+/// Common name in the certificate of the cluster's initial admin.
 const ADMIN: &str = "admin";
 const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
-/// Attempts to create a token.
+/// Maximum number of tries to create a token while the outcome of each try is unknown.
 const ATTEMPTS: u32 = 5;
 
-/// A CA whose files are in the nodes' directory, under the names that `ordo cert` uses.
+/// The CA of a local cluster, and the initial admin's certificate. The files are in the cluster's directory, under the
+/// names that `ordo cert` uses.
 pub struct Security {
     authority: Authority,
     directory: PathBuf,
     admin: CertificateFiles,
 }
 
-/// A certificate, its key, and the CA that signed it.
+/// The paths of a certificate, its private key, and the certificate of the CA that signed it.
 #[derive(Clone, Debug)]
 pub struct CertificateFiles {
     /// PEM file of the CA.
     pub ca: PathBuf,
     /// PEM file of the certificate.
     pub certificate: PathBuf,
-    /// PEM file of its key.
+    /// PEM file of the certificate's private key.
     pub key: PathBuf,
 }
 
 impl CertificateFiles {
-    /// Credentials that present this certificate.
+    /// Returns client credentials that present this certificate.
     pub fn credentials(&self) -> Credentials {
         Credentials::new()
             .ca(&self.ca)
@@ -53,12 +54,12 @@ impl Security {
         })
     }
 
-    /// PEM file of the CA.
+    /// Returns the path of the CA's PEM file.
     pub fn ca(&self) -> &Path {
         &self.admin.ca
     }
 
-    /// The certificate of the first admin, `cert:admin`.
+    /// Returns the certificate files of the initial admin, `cert:admin`.
     pub fn admin(&self) -> &CertificateFiles {
         &self.admin
     }
@@ -68,7 +69,7 @@ impl Security {
         self.issue(&Subject::client(name), name)
     }
 
-    /// Issues a certificate for a server at `hosts`. It also works as a client certificate.
+    /// Issues a server certificate for `hosts`, which also works as a client certificate.
     pub fn issue_server(&self, name: &str, hosts: &[&str]) -> Result<CertificateFiles> {
         let subject = Subject {
             name: name.to_owned(),
@@ -77,7 +78,8 @@ impl Security {
         self.issue(&subject, name)
     }
 
-    /// Creates the token whose identity `grant` names, with that grant, also if the leader changes meanwhile.
+    /// Creates a token for the identity in `grant`, gives it that role grant, and returns credentials that use the
+    /// token. Retries if a leader change leaves the outcome of the creation unknown.
     pub async fn token_with(
         &self,
         admin: &Admin,
@@ -99,7 +101,8 @@ impl Security {
                 Err(CallError::OutcomeUnknown(_)) if attempt < ATTEMPTS => attempt += 1,
                 created => break created?.secret,
             }
-            // It may exist with a secret that nobody has.
+            // The token may have been created although the response with its secret was lost, so revoke it before
+            // retrying.
             if let Err(error) = admin.revoke_token(name).await
                 && error.refusal().reason != Reason::UnknownIdentity
             {
@@ -110,7 +113,7 @@ impl Security {
         Ok(secret)
     }
 
-    /// Issues a node's certificate, and returns the tables for its configuration.
+    /// Issues a node's certificate, and returns the TOML tables that turn on TLS and access control for that node.
     pub(super) fn configure(&self, node_id: u64) -> Result<String> {
         let subject = Subject::node(node_id, &["127.0.0.1", "localhost"]);
         let files = self.issue(&subject, &format!("node-{node_id}"))?;

@@ -1,4 +1,4 @@
-//! From a frame to its replies.
+//! Handles one inbound frame: parses its messages, submits them to the cluster, and builds the HL7 replies.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,12 +30,12 @@ use crate::metrics::{Direction, reason};
 use crate::mllp::FrameError;
 use crate::refusals::Refused;
 
-/// Time for which a reply waits while the cluster is told that its message is too large.
+/// Timeout for reporting an oversized message to the cluster. The reply to the sender waits for that report.
 const NOTED_WITHIN: Duration = Duration::from_secs(5);
 
 impl<K: Sink> Inbound<K> {
-    /// Hands over the messages of a frame and returns the replies, in order. If the future is dropped, no further
-    /// message is handed over.
+    /// Submits the messages of a frame to the cluster, and returns the replies in order. If the future is dropped, no
+    /// further message is submitted.
     pub(super) async fn answer(&self, payload: &Bytes, arrival: &Arrival) -> Vec<Bytes> {
         let peer = arrival.peer;
         let Some(frame) = Frame::open(payload) else {
@@ -53,14 +53,16 @@ impl<K: Sink> Inbound<K> {
         let is_identified = |message: &&Bytes| self.identified(message).is_some();
         let mut identified = frame.messages.iter().filter(is_identified).peekable();
         let first = identified.peek().copied();
-        // The reply to the first message, or to nobody if the frame was cut within its header.
+        // The refusal is addressed to the first identifiable message, or to no message if there is none, as when the
+        // header is truncated.
         let addressed = first.map_or(&[][..], |first| first);
         let refused = self.note(&self.interface, addressed, &outcome, peer);
-        // Their numbers are not used up: they may come again, or one by one.
+        // The replies carry no MSA-4, and the messages' sequence numbers (MSH-13) are not consumed, because the sender
+        // may resend the messages, together or one by one.
         let reply = |message: &[u8]| self.reply(message, &outcome, None);
         let splits = self.messages.batch == Batch::Split && frame.messages.len() <= MESSAGES_MAX;
         let replies = if splits && first.is_some() {
-            // The sender expects a reply to each message.
+            // The listener splits batches, so the sender expects a separate reply to each message.
             self.enveloped(
                 &frame,
                 identified.filter_map(|message| reply(message)).collect(),
@@ -72,7 +74,8 @@ impl<K: Sink> Inbound<K> {
         replies
     }
 
-    /// The interface of a frame whose sender expects no reply if all goes well.
+    /// Returns the interface of a frame whose sender expects no reply on success. Returns `None` if the sender expects
+    /// a reply or the frame is unreadable. In a batch, the first message decides.
     pub(super) fn unanswered_interface(&self, payload: &Bytes) -> Option<String> {
         let message = match Message::read_in(payload, self.messages.charset) {
             Err(MshError::Batch) => {
@@ -83,7 +86,7 @@ impl<K: Sink> Inbound<K> {
         (!asks_reply(&message, Verdict::Accept)).then(|| self.router.name_of(&message.msh()))
     }
 
-    /// Puts the replies to a frame's messages into an envelope, if the frame had one.
+    /// Wraps the replies to a frame's messages in an HL7 batch envelope, if the frame had one.
     fn enveloped(&self, frame: &Frame, replies: Vec<Bytes>) -> Vec<Bytes> {
         let first = frame
             .messages
@@ -92,14 +95,15 @@ impl<K: Sink> Inbound<K> {
         let reading = first.map_or(Reading::Bytes, |first| first.msh().reading());
         let time = Hl7Time::now().to_string();
         match frame.reply(&replies, reading, &time, &self.reply_ids.next()) {
-            // No message asks for a reply.
+            // No message asked for a reply, so do not send an empty envelope.
             Some(_) if replies.is_empty() => Vec::new(),
             Some(reply) => vec![reply],
             None => replies,
         }
     }
 
-    /// Hands over all messages before it waits for a stage, so that the stage can work on them in parallel.
+    /// Submits the messages of one frame and returns their replies. All messages are submitted before the wait for a
+    /// stage begins, so that the stage can process them in parallel.
     async fn answer_messages(&self, payloads: &[Bytes], arrival: &Arrival) -> Vec<Bytes> {
         let peer = arrival.peer;
         let mut messages = Vec::with_capacity(payloads.len());
@@ -109,14 +113,16 @@ impl<K: Sink> Inbound<K> {
             let outcome = &message.outcome;
             let interface = message.interface.as_deref().unwrap_or(&self.interface);
             let refused = self.note(interface, payload, outcome, peer);
-            // A stored message has used its number, whatever a stage makes of it.
+            // A stored message consumes its sequence number (MSH-13) even if a stage rejects it later, so MSA-4 is
+            // fixed before the wait.
             message.expected = self.expected(payload, outcome.verdict()).await;
             let reply = self.reply(payload, outcome, message.expected);
             self.keep(payload, refused, reply.as_ref());
             messages.push(message);
             replies.push(reply);
         }
-        // This follows the refusals, so that a batch gets through wherever its bad messages stand.
+        // Report the stored messages after the refusals, so that a partly accepted batch clears the sender's warning
+        // wherever the refused messages are in the batch.
         for (at, message) in messages.iter().enumerate() {
             if message.outcome == Outcome::Accepted {
                 self.report_stored(&payloads[at], peer, message, replies[at].is_some());
@@ -131,6 +137,8 @@ impl<K: Sink> Inbound<K> {
         replies.into_iter().flatten().collect()
     }
 
+    /// Parses one message, finds its interface and submits it to the cluster. If a routed interface turns out to have
+    /// been deleted, the lookup and the submission are repeated once.
     pub(super) async fn hand_over(&self, payload: &Bytes, arrival: &Arrival) -> HandedOver {
         let peer = arrival.peer;
         let begin = Instant::now();
@@ -195,8 +203,8 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Submits a message, again and again while the cluster refuses the gateway's credentials. `None` if there is
-    /// nothing to store.
+    /// Submits a message to the cluster, retrying for as long as the cluster refuses the gateway's credentials. Returns
+    /// `None` for a control message of the sequence number protocol, which is not stored.
     async fn submit(
         &self,
         payload: &[u8],
@@ -228,7 +236,7 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Reads a message into the form in which the cluster gets it.
+    /// Parses and validates an HL7 message, and builds the Ordo message for it, with id, key and headers.
     fn read<'a>(&self, payload: &'a Bytes) -> Result<Read<'a>, Refusal> {
         let read = Message::read_in(payload, self.messages.charset)?;
         read.msh().check_alignment()?;
@@ -255,8 +263,9 @@ impl<K: Sink> Inbound<K> {
         })
     }
 
-    /// Reads a message in order to reply to it or to name it. A shifted header is read in a character set that puts its
-    /// fields in place, or not at all: a reply must never name a wrong control id.
+    /// Parses a message only in order to reply to it or to identify it. If a character set mismatch has shifted the
+    /// header's fields, tries a character set that realigns them. Fails if none does, because a reply must never name a
+    /// wrong control id.
     pub(super) fn addressed<'a>(&self, payload: &'a [u8]) -> Result<Message<'a>, MshError> {
         let message = Message::read_in(payload, self.messages.charset)?;
         if message.msh().check_alignment().is_ok() {
@@ -266,8 +275,9 @@ impl<K: Sink> Inbound<K> {
         message.msh().check_alignment().map(|()| message)
     }
 
-    /// The reply, where the message asks for one. Bytes without a header get one all the same: whoever sent them waits.
-    /// `expected` is the sequence number that it names.
+    /// Builds the HL7 reply to a message, or returns `None` if no reply is due. A payload without a readable header
+    /// always gets a reply, because its sender may be waiting for one. `expected` is the expected sequence number, for
+    /// MSA-4.
     pub(super) fn reply(
         &self,
         payload: &[u8],
@@ -293,8 +303,8 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Replies to a broken frame after which the connection goes on: to its message if that can be identified, else
-    /// without addressing anyone, so that every frame gets one reply.
+    /// Builds the reply to a malformed frame after which the connection stays usable. If the frame's message cannot be
+    /// identified, the reply names no message, so that every frame still gets one reply.
     pub(super) async fn answer_broken(
         &self,
         broken: Option<Bytes>,
@@ -307,7 +317,8 @@ impl<K: Sink> Inbound<K> {
         let known = self.identified(&broken).is_some();
         let header = if known { &broken[..] } else { &[] };
         let refused = self.note(&self.interface, header, &outcome, peer);
-        // What was broken off by another frame is being sent again: its number is still to come.
+        // If a new frame interrupted this one, the sender is resending the message, so do not consume its sequence
+        // number (MSH-13).
         let verdict = match error {
             ReadError::Frame(FrameError::StartInsideFrame { .. }) => Verdict::Error,
             _ => outcome.verdict(),
@@ -322,7 +333,8 @@ impl<K: Sink> Inbound<K> {
         reply.into_iter().collect()
     }
 
-    /// Replies to a frame after which the connection can't be understood, if it says whom to reply to.
+    /// Builds the reply to a frame whose error forces the connection to close. Returns `None` if the frame's header
+    /// does not identify the message.
     pub(super) async fn answer_lost(
         &self,
         broken: &[u8],
@@ -334,7 +346,8 @@ impl<K: Sink> Inbound<K> {
         let header = if known { broken } else { &[] };
         if matches!(error, ReadError::Frame(FrameError::Oversized { .. })) {
             if let Some(msh) = self.identified(broken) {
-                // A new sender's interface has to exist for the status to show its problem. The note logs a failure.
+                // Look the interface up, which may create it: the status can show a new sender's problem only on an
+                // existing interface. If this fails, `report_oversized` logs a warning.
                 let _ = timeout(NOTED_WITHIN, self.router.of(&msh, &self.denials)).await;
             }
             let routed = self.identified(broken).map(|msh| self.router.name_of(&msh));
@@ -355,7 +368,8 @@ impl<K: Sink> Inbound<K> {
         reply
     }
 
-    /// Has the status show a refusal for size, since the sender may not read the reply.
+    /// Reports an oversized message to the cluster, so that `ordo status` shows the refusal even if the sender ignores
+    /// the reply.
     async fn note_oversized(&self, interface: &str) {
         let Some(admin) = &self.admin else { return };
         let limit = u32::try_from(self.limits.payload_bytes).unwrap_or(u32::MAX);
@@ -368,8 +382,8 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Header of a broken frame, if it is complete and names its message. A header cut within MSH-10 would name
-    /// another.
+    /// Returns the header of a malformed frame, if the header segment is complete and has a control id. A header that
+    /// is truncated within MSH-10 could identify the wrong message.
     fn identified<'a>(&self, broken: &'a [u8]) -> Option<Msh<'a>> {
         let msh = self.addressed(broken).ok()?.msh();
         let header = from_header(broken);
@@ -377,7 +391,8 @@ impl<K: Sink> Inbound<K> {
         (is_whole && msh.control_id().is_ok()).then_some(msh)
     }
 
-    /// Logs and reports a refusal, and adds it to the list of refusals. Only the list gets the control id, which is content.
+    /// If `outcome` is a refusal, logs it, reports it to the cluster and adds it to the list of refusals. Returns the
+    /// new row. The control id counts as message content, so it goes only into the list.
     fn note(
         &self,
         interface: &str,
@@ -402,7 +417,8 @@ impl<K: Sink> Inbound<K> {
         Some(refused)
     }
 
-    /// Has a frame stored if it was refused, and if the gateway is configured to.
+    /// Queues a refused frame and its reply for storage in `inbound.refused_interface`. Does nothing if that is not
+    /// configured, or if `refused` is `None`.
     fn keep(&self, frame: &[u8], refused: Option<Refused>, reply: Option<&Bytes>) {
         if let Some((frames, refused)) = self.refused_frames.as_ref().zip(refused) {
             frames.add(frame, &refused, reply.map_or(&[], |reply| reply));
@@ -410,7 +426,7 @@ impl<K: Sink> Inbound<K> {
     }
 }
 
-/// A parsed message.
+/// A parsed and validated inbound message, ready to be submitted to the cluster.
 struct Read<'a> {
     msh: Msh<'a>,
     id: Uuid,
@@ -427,13 +443,13 @@ pub(super) fn asks_reply(message: &Message<'_>, verdict: Verdict) -> bool {
     }
 }
 
-/// Returns true if the interface no longer exists.
+/// Returns true if the cluster refused the message because the interface does not exist.
 fn is_gone(answer: &Answer) -> bool {
     matches!(answer, Err(SendError::Refused(refusal)) if refusal.reason == Reason::UnknownInterface)
 }
 
-/// Refuses control bytes inside text, except segment ends and the escape and shifts of ISO 2022, which HL7 uses, and
-/// tabs, which are common in notes.
+/// Refuses a payload that contains control bytes. Allowed are segment terminators, the ISO 2022 escape and shift bytes
+/// that HL7 uses, and tabs, which are common in notes.
 fn check_controls(payload: &[u8]) -> Result<(), Refusal> {
     let allowed = |byte: u8| matches!(byte, 0x20..|b'\t'| b'\n' | b'\r' | 0x0e | 0x0f | 0x1b);
     let Some(at) = payload.iter().position(|byte| !allowed(*byte)) else {

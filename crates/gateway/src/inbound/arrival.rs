@@ -1,4 +1,4 @@
-//! The origin of one frame.
+//! Where and when an inbound frame arrived, and whether its sender is still connected.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ pub(crate) struct Arrival {
     /// The sender's address.
     pub(super) peer: SocketAddr,
     pub(super) at: Instant,
-    /// The sender has ended its side of the connection, so it may have given up on the reply that it asked for.
+    /// True if the sender has closed its sending side, and so may have given up on the reply that it asked for.
     has_left: AtomicBool,
 }
 

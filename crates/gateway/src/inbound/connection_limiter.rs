@@ -1,9 +1,9 @@
-//! The connections of one listening address, and which of them is closed to free a slot for another.
+//! Limits the number of connections of one listener, and evicts an idle connection to make room for a new one.
 //!
-//! A site has more senders than a gateway takes connections, and many of them are silent for hours. So if all slots
-//! are taken and one more sender connects, the connection that has been idle longest is closed in its favour: one on
-//! which no frame has begun and no reply is pending, so that nothing is cut off. Its sender connects again when it has
-//! something to send. A sender that asks for no replies may not notice the close, so its connection is closed last.
+//! A site can have more senders than the gateway has connection slots, and many senders are silent for hours. So if all
+//! slots are taken and another sender connects, the connection that has been idle longest is closed. Idle means that no
+//! frame has begun and no reply is pending, so nothing is cut off. The evicted sender reconnects when it has something
+//! to send. A sender that asks for no replies may not notice the close, so such connections are evicted last.
 
 mod succession;
 
@@ -19,12 +19,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Time that a connection must have been idle before another may take its slot: enough for a new sender to begin.
+/// Minimum idle time before a connection may be evicted. This gives a newly connected sender time to begin its first
+/// frame.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
-/// The connections of one listening address.
+/// Tracks and limits the open connections of one listener.
 pub(crate) struct ConnectionLimiter {
-    /// Most connections at once.
+    /// Maximum number of concurrent connections.
     max: usize,
     state: Mutex<LimiterState>,
 }
@@ -36,9 +37,10 @@ struct LimiterState {
 }
 
 struct Member {
-    /// Start of its idleness; `None` while a frame has begun or is being answered.
+    /// When the connection became idle. `None` while a frame is being read or answered.
     idle_since: Option<Instant>,
-    /// Tells the connection to close and free its slot. It is also canceled once the connection has ended.
+    /// Cancelled to evict the connection. It is also cancelled when the connection ends, which wakes the connections
+    /// that are waiting for this one.
     leave: CancellationToken,
     sender: succession::Sender,
 }
@@ -49,8 +51,8 @@ impl ConnectionLimiter {
         Arc::new(Self { max, state })
     }
 
-    /// Takes a slot for one more connection. If there is none, takes that of the connection that has been idle
-    /// longest; returns `None` if all are busy or have been idle for less than a second.
+    /// Takes a slot for a new connection. If none is free, evicts the connection that has been idle longest. Returns
+    /// `None` if all connections are busy or have been idle for less than a second.
     pub(super) fn acquire(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let mut state = self.state();
         if state.members.len() >= self.max {
@@ -79,14 +81,15 @@ impl ConnectionLimiter {
     }
 
     fn state(&self) -> MutexGuard<'_, LimiterState> {
-        // Nothing in there can be left half changed by a panic.
+        // Ignore poisoning: a panic cannot leave the state inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl LimiterState {
-    /// Finds the connection that has been idle longest, and for long enough. Senders that ask for replies come first,
-    /// since they notice the close. There are at most a few thousand connections to look at.
+    /// Returns the number of the connection to evict: the one that has been idle longest, and at least for `IDLE_MIN`.
+    /// Senders that ask for replies are evicted first, because they notice the close. A linear scan is enough for a few
+    /// thousand connections.
     fn idlest(&self) -> Option<u64> {
         let idle = |(number, member): (&u64, &Member)| {
             let since = member
@@ -98,7 +101,7 @@ impl LimiterState {
     }
 }
 
-/// One connection's slot; it becomes free once the last clone is dropped.
+/// One connection's slot in the limiter. The slot is freed when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct ConnectionSlot(Arc<SlotGuard>);
 
@@ -109,10 +112,11 @@ struct SlotGuard {
 }
 
 impl ConnectionSlot {
-    /// Waits until the connection has to close for being idle: after `max`, or when another needs its slot.
+    /// Marks the connection as idle, and waits until it must close: after `max`, or when it is evicted.
     ///
-    /// Idleness counts from the first poll, or the first poll after something was read. A frame that begins at the very
-    /// moment at which the slot is given away is still read and answered; until then there is one connection more.
+    /// The idle time counts from the first poll, or from the first poll after something was read. A frame that begins
+    /// at the very moment of the eviction is still read and answered, so the listener briefly exceeds its limit by one
+    /// connection.
     pub(super) async fn idle(&self, max: Duration) {
         let over = async {
             tokio::select! {
@@ -130,24 +134,24 @@ impl ConnectionSlot {
         .await;
     }
 
-    /// Returns true if another connection has taken the slot.
+    /// Returns true if the connection was evicted to make room for another.
     pub(super) fn is_given_away(&self) -> bool {
         self.0.leave.is_cancelled()
     }
 
-    /// Marks the connection as busy: a frame has begun.
+    /// Marks the connection as busy, which protects it from eviction and resets its idle time.
     pub(super) fn busy(&self) {
         self.change(|member| member.idle_since = None);
     }
 
     fn change(&self, change: impl FnOnce(&mut Member)) {
-        // There is none if its slot has been given away.
+        // An evicted connection no longer has an entry.
         if let Some(member) = self.0.limiter.state().members.get_mut(&self.0.number) {
             change(member);
         }
     }
 
-    /// Wraps the connection's stream so that reading from it ends its idleness.
+    /// Wraps the connection's stream so that every received byte marks the connection as busy.
     pub(super) fn watch<S>(&self, stream: S) -> Watched<S> {
         let slot = self.clone();
         Watched { stream, slot }
@@ -161,7 +165,7 @@ impl Drop for SlotGuard {
     }
 }
 
-/// A connection's stream.
+/// A stream wrapper that marks the connection's slot as busy whenever bytes are read.
 pub(super) struct Watched<S> {
     stream: S,
     slot: ConnectionSlot,

@@ -1,4 +1,4 @@
-//! The identity by which a repeated message is recognized.
+//! Derives the id and the canonical bytes by which the cluster recognizes a duplicate HL7 message.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::config::{FieldName, Identity};
 
-/// Derives the id of a message; `canonical` is the result of [`canonical`].
+/// Derives a message's id according to the listener's `identity` setting. `canonical` is the result of [`canonical`].
 pub(super) fn message_id(
     identity: Identity,
     msh: &Msh<'_>,
@@ -23,8 +23,8 @@ pub(super) fn message_id(
     })
 }
 
-/// Reduces a message to the bytes that are the same in a repetition: without ignored fields, its last segment
-/// terminated.
+/// Returns the bytes that are compared to recognize a duplicate: the message without the contents of the `ignored`
+/// fields, and with a terminator after the last segment.
 pub(super) fn canonical<'a>(
     payload: &'a [u8],
     message: &Message<'a>,
@@ -42,7 +42,7 @@ pub(super) fn canonical<'a>(
             .filter(|field| field.segment.as_bytes() == segment.name())
             .map(|field| {
                 if field.segment == "MSH" {
-                    // What is ignored of a header has its place there: the separator is field 1.
+                    // MSH numbers its fields differently from other segments: the field separator itself is MSH-1.
                     message.msh().field(usize::from(field.number))
                 } else {
                     segment.field(usize::from(field.number)).raw()

@@ -1,11 +1,12 @@
-//! Handing messages to the producer, each once at a time.
+//! Submits inbound messages to the producer, with at most one copy of each message in flight.
 //!
-//! A sender whose reply is delayed gives up after a while, reconnects and sends the same message again. If each such
-//! try were a message of its own in the producer's queue, a pause of some hours would fill it with copies. So a message
-//! that is already under way is not handed over again: its sender waits for the answer to the first try.
+//! A sender whose reply is delayed times out, reconnects and sends the same message again. If every such retry were
+//! queued separately, a pause of some hours would fill the producer's queue with copies. So a message that is already
+//! in flight is not queued again, and the retry waits for the result of the first try.
 //!
-//! Messages that have waited for a leader or for credentials are handed over by their connections' tasks, in any order.
-//! A sender that has given up on a message may have sent later ones, so such a message never follows a later arrival.
+//! Messages that have waited for a leader or for valid credentials are resubmitted by their connections' tasks, in any
+//! order. A sender that has given up on such a message may have sent later ones, so the abandoned message is never
+//! queued behind a later arrival.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -27,50 +28,52 @@ use super::verdicts::StageVerdict;
 
 pub(super) type Answer = Result<Stored, SendError>;
 
-/// A message that is on disk on a quorum.
+/// The cluster's confirmation that a quorum has a message on disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stored {
     pub(super) sequence: u64,
     pub(super) duplicate: bool,
-    /// What the stages have made of a duplicate's original.
+    /// For a duplicate, whether a stage has finally rejected the first copy of the message.
     pub(super) verdict: StageVerdict,
 }
 
-/// Takes the messages of one interface: a producer, except in tests.
+/// The queue for the messages of one interface. This is a producer, except in tests.
 pub(crate) trait Sink: Send + Sync + 'static {
-    /// Future of the answer.
+    /// A future that resolves to the cluster's result for a queued message.
     type Receipt: Future<Output = Answer> + Send + 'static;
 
-    /// Queues a message, which must have an id, once there is capacity. If the future is dropped before that, nothing
-    /// is queued; after it the message can't be taken back.
+    /// Waits for capacity and queues a message, which must have an id. If the future is dropped while waiting, nothing
+    /// is queued. A queued message cannot be withdrawn.
     fn enqueue(
         &self,
         message: Message,
     ) -> impl Future<Output = Result<Self::Receipt, SendError>> + Send;
 }
 
-/// Most bytes that one of many interfaces may have in the queue of the producer they share.
+/// Maximum number of bytes that one interface may have in the queue of a producer that many interfaces share.
 pub(crate) const SHARE_BYTES: usize = 1 << 20;
 
-/// Time without a leader after which a producer gives up what it has.
+/// Time without a leader after which the producer fails its queued messages.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
-/// Time after its arrival from which a message counts as having waited. Before that, the end of its sender's side only
-/// says that the sender has nothing more to write.
+/// Age from which a message counts as delayed. If the sender half-closes the connection, a delayed message may have
+/// been abandoned. For a younger message, the half-close only means that the sender has nothing more to write.
 const WAITED_FROM: Duration = Duration::from_secs(1);
 
-/// One interface's access to a producer.
+/// A producer, bound to the interface to which it sends.
 pub(crate) struct InterfaceProducer {
     pub(crate) producer: Producer,
     pub(crate) interface: String,
-    /// Limits the interface to [`SHARE_BYTES`] if it shares the producer with others.
+    /// Limits the interface to [`SHARE_BYTES`] of the producer's queue. `None` if the interface has the producer to
+    /// itself.
     pub(crate) share: Option<Arc<Semaphore>>,
 }
 
 impl InterfaceProducer {
-    /// Settings of the producer. It gives up what finds no leader, and [`Intake::take`] hands that over again only
-    /// while its sender waits. One that has left may have sent it through another gateway: hours later the cluster
-    /// would take it for a new message.
+    /// Returns a builder for a listener's producer. The producer fails messages that find no leader in time, and
+    /// [`Intake::submit`] resubmits them only while their sender is still waiting. A sender that has left may have
+    /// resent the message through another gateway, and hours later the cluster would no longer recognize the stale copy
+    /// as a duplicate.
     pub(crate) fn builder(cluster: &Cluster) -> ProducerBuilder {
         cluster.producer().give_up_after(GIVE_UP_AFTER)
     }
@@ -78,7 +81,7 @@ impl InterfaceProducer {
     /// Waits until the interface's share of the queue has capacity for `bytes`.
     async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let share = Arc::clone(self.share.as_ref()?);
-        // A message larger than the whole share still goes through, alone.
+        // Cap the reservation, so that a message larger than the whole share can still be sent, on its own.
         let bytes = u32::try_from(bytes.min(SHARE_BYTES)).unwrap_or(u32::MAX);
         share.acquire_many_owned(bytes).await.ok()
     }
@@ -97,7 +100,8 @@ impl Sink for InterfaceProducer {
     }
 }
 
-/// A pending answer, with the capacity that its message takes up until then.
+/// The pending result of a queued message. It holds the message's part of the interface's queue share until the result
+/// arrives.
 pub(crate) struct InterfaceReceipt {
     receipt: Receipt,
     _capacity: Option<OwnedSemaphorePermit>,
@@ -107,7 +111,7 @@ impl Future for InterfaceReceipt {
     type Output = Answer;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
-        // The future keeps no state of its own, so each poll may use a new one.
+        // The future from `with_original` keeps its state in the receipt, so each poll can create a new one.
         let (accepted, original) = ready!(pin!(self.receipt.with_original()).poll(context))?;
         let verdict = match self.receipt.rejection_reason() {
             Some(reason) => StageVerdict::Rejected(reason.to_owned()),
@@ -122,11 +126,13 @@ impl Future for InterfaceReceipt {
     }
 }
 
-/// Hands messages to a [`Sink`].
+/// Submits the messages of one interface to an [`IngestSink`], and merges a sender's retries with the copy that is
+/// already in flight.
 pub(crate) struct Intake<K> {
     sink: K,
     in_flight: Arc<Mutex<InFlightMessages>>,
-    /// Held while a message that has waited is compared with the newest arrival and queued.
+    /// A lock that makes two steps atomic for a delayed message: checking that no later arrival has overtaken it, and
+    /// queueing it.
     late_turn: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
     abort: CancellationToken,
@@ -135,7 +141,7 @@ pub(crate) struct Intake<K> {
 #[derive(Default)]
 struct InFlightMessages {
     by_id: HashMap<Uuid, InFlightMessage>,
-    /// The latest arrival among all messages that were handed over.
+    /// The latest arrival time of any message that was submitted so far.
     newest_arrival: Option<Instant>,
 }
 
@@ -145,7 +151,7 @@ struct InFlightMessage {
 }
 
 impl<K: Sink> Intake<K> {
-    /// Creates an intake; `abort` ends the wait for answers that don't come.
+    /// Creates an intake. Cancelling `abort` stops the tasks that wait for the results of queued messages.
     pub(crate) fn new(sink: K, tasks: TaskTracker, abort: CancellationToken) -> Self {
         Self {
             sink,
@@ -156,12 +162,12 @@ impl<K: Sink> Intake<K> {
         }
     }
 
-    /// Returns true if no message is under way.
+    /// Returns true if no message is in flight.
     pub(super) fn is_idle(&self) -> bool {
         lock(&self.in_flight).by_id.is_empty()
     }
 
-    /// Waits until everything that is on its way now has its answer.
+    /// Waits until every message that is currently in flight has its result.
     pub(super) async fn settled(&self) {
         let answers: Vec<_> = lock(&self.in_flight)
             .by_id
@@ -169,14 +175,16 @@ impl<K: Sink> Intake<K> {
             .map(|underway| underway.answer.clone())
             .collect();
         for mut answer in answers {
-            // Where the task that follows the message was aborted, no answer will come.
+            // An error means that the task tracking the message was aborted, so no result will come.
             let _ = answer.wait_for(Option::is_some).await;
         }
     }
 
-    /// Hands a message over and waits for its answer, however long that takes: again, where the sink has found no
-    /// leader for it. Dropping the future does not take back a queued message. If the message is overtaken after its
-    /// sender has left, the future never ends, and the connection is closed without a reply.
+    /// Submits a message and waits for the result without a timeout, resubmitting after transient failures such as a
+    /// missing leader. Dropping the future does not withdraw a queued message.
+    ///
+    /// If the sender has left and a later message has overtaken this one, the message is dropped. The future then never
+    /// completes, and the connection is closed without a reply.
     pub(super) async fn take(&self, id: Uuid, message: Message, arrival: &Arrival) -> Answer {
         loop {
             match self.take_once(id, message.clone(), arrival).await {
@@ -221,12 +229,13 @@ impl<K: Sink> Intake<K> {
         drop(turn);
         match answer.wait_for(Option::is_some).await {
             Ok(answer) => answer.clone().expect("it was waited for"),
-            // The task that follows the message was aborted.
+            // The task that tracks the message was aborted.
             Err(_) => Err(SendError::Closed),
         }
     }
 
-    /// Follows a queued message to its answer, whether or not its sender still waits.
+    /// Registers a queued message as in flight, and spawns a task that waits for its result even if the sender
+    /// disconnects. Returns a channel for that result.
     fn follow(
         &self,
         id: Uuid,
@@ -236,8 +245,8 @@ impl<K: Sink> Intake<K> {
         let (sender, answer) = watch::channel(None);
         let registered = {
             let mut all = lock(&self.in_flight);
-            // Another message with the same id is under way: either its bytes differ, or both came at once. The cluster
-            // tells the two apart.
+            // Another message with the same id may be in flight, because the bytes differ or because both arrived at
+            // once. The first stays registered, and the cluster decides whether this one is a conflict or a duplicate.
             let vacant = !all.by_id.contains_key(&id);
             if vacant {
                 let underway = InFlightMessage {
@@ -266,6 +275,6 @@ impl<K: Sink> Intake<K> {
 }
 
 fn lock(all: &Mutex<InFlightMessages>) -> MutexGuard<'_, InFlightMessages> {
-    // Nothing in there can be left half changed by a panic.
+    // Ignore poisoning: a panic cannot leave the map inconsistent.
     all.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,5 @@
-//! The key that messages of one patient or one order share, and the headers by which they are found: from the fields that
-//! the listener names.
+//! Extracts a message's key and searchable headers from the HL7 fields that the listener's configuration names. The key
+//! is shared by related messages, such as those of one patient or one lab order.
 
 use ordo_client::Header;
 use ordo_hl7::ack::{ErrorCondition, Refusal};
@@ -9,7 +9,8 @@ use ordo_wire::limits::KEY_BYTES_MAX;
 
 use crate::config::KeyField;
 
-/// Finds a field as it stands, the first of its repetitions; empty where the message has no value there.
+/// Returns the raw bytes of a field's first repetition, or of the named component in that repetition. Returns an empty
+/// slice if the value is missing or blank.
 fn value_of<'a>(name: &KeyField, message: &Message<'a>) -> &'a [u8] {
     let field = message.field(&name.field.segment, usize::from(name.field.number));
     let first = field.and_then(|field| field.repetitions().next());
@@ -20,11 +21,12 @@ fn value_of<'a>(name: &KeyField, message: &Message<'a>) -> &'a [u8] {
         None => value.raw(),
         Some(component) => value.component(usize::from(component)),
     };
-    // A component may be blank where its field is not.
+    // A component can be blank even though its field is not.
     if is_blank(value) { &[] } else { value }
 }
 
-/// Finds the headers: each has the name of its field. A value that is missing, or longer than a key may be, is left out.
+/// Builds one header for each of the fields in `names`, named after the field. A value that is missing, or longer than
+/// the limit for keys, is left out.
 pub(super) fn headers_of(names: &[KeyField], message: &Message<'_>) -> Vec<Header> {
     let values = names.iter().map(|name| (name, value_of(name, message)));
     let values = values.filter(|(_, value)| (1..=KEY_BYTES_MAX).contains(&value.len()));
@@ -37,10 +39,10 @@ pub(super) fn headers_of(names: &[KeyField], message: &Message<'_>) -> Vec<Heade
     headers.collect()
 }
 
-/// Finds the key.
+/// Extracts the message's key from the field `name`.
 ///
-/// One that is too long is refused, like any other field that can't be right: without its key the message could overtake
-/// an earlier one of the same patient.
+/// A key that is too long causes a refusal, like any other invalid field. The key cannot simply be dropped, because the
+/// message could then overtake an earlier message of the same patient.
 pub(super) fn key_of<'a>(name: &KeyField, message: &Message<'a>) -> Result<&'a [u8], Refusal> {
     let key = value_of(name, message);
     if key.len() <= KEY_BYTES_MAX {

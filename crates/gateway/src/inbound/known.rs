@@ -1,4 +1,5 @@
-//! The interfaces that a listener has found. Of an idle one it keeps only the name.
+//! A listener's cache of the interfaces that are known to exist. For an idle interface, the intake can be dropped and
+//! only the name is kept.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -6,15 +7,16 @@ use std::sync::Arc;
 use super::intake::Sink;
 use super::route::{OpenIntake, Target};
 
-/// Most names remembered; beyond it they are forgotten, and looked up again when needed.
+/// Maximum number of cached names. At this limit the names are cleared, and are looked up again when needed.
 const NAMES_MAX: usize = 50_000;
-/// Least number of intakes at which the idle ones are dropped.
+/// Minimum number of intakes that triggers a sweep, which drops the idle ones.
 const SWEPT_FROM: usize = 256;
 
 pub(super) struct KnownInterfaces<K> {
     names: HashSet<Box<str>>,
     targets: HashMap<String, Arc<Target<K>>>,
-    /// The number of intakes that the last sweep had to leave.
+    /// The number of intakes that were still in use at the last sweep. The next sweep waits until there are more than
+    /// twice as many.
     kept: usize,
 }
 
@@ -27,18 +29,19 @@ impl<K: Sink> KnownInterfaces<K> {
         }
     }
 
-    /// Returns the intake of an interface that is known to exist.
+    /// Returns an interface's intake, creating the intake with `open` if necessary. Returns `None` if the interface is
+    /// not known to exist.
     pub(super) fn get(&mut self, name: &str, open: &OpenIntake<K>) -> Option<Arc<Target<K>>> {
         self.names.contains(name).then(|| self.target(name, open))
     }
 
-    /// Notes that an interface exists, and returns its intake.
+    /// Records that an interface exists, and returns its intake.
     pub(super) fn add(&mut self, name: &str, open: &OpenIntake<K>) -> Arc<Target<K>> {
         self.note(name);
         self.target(name, open)
     }
 
-    /// Notes that an interface exists.
+    /// Records that an interface exists, without creating an intake.
     pub(super) fn note(&mut self, name: &str) {
         if self.names.len() >= NAMES_MAX {
             self.names.clear();
@@ -46,7 +49,7 @@ impl<K: Sink> KnownInterfaces<K> {
         self.names.insert(name.into());
     }
 
-    /// Returns true if the interface was known.
+    /// Removes an interface from the cache. Returns true if the interface had an intake.
     pub(super) fn forget(&mut self, name: &str) -> bool {
         self.names.remove(name);
         self.targets.remove(name).is_some()

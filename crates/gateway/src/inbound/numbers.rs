@@ -1,17 +1,17 @@
-//! HL7's sequence number protocol (version 2.5, chapter 2, section 2.10.1), on the listeners that have agreed on it.
+//! HL7's sequence number protocol (version 2.5, chapter 2, section 2.10.1), for the listeners that enable it.
 //!
-//! MSH-13 is a sender's own number for a message. The cluster keeps the last one of each sender (MSH-3 and MSH-4) and
-//! interface, so that it is known whichever gateway the next message comes to, and after a restart. MSA-4 of the reply says
-//! how it goes on:
+//! MSH-13 is the sender's own number for a message. The cluster stores the last number of each sender (MSH-3 and MSH-4)
+//! on each interface, so every gateway knows the number, even after a restart. MSA-4 of the reply tells the sender how
+//! to continue:
 //!
-//! | MSH-13 | the message | MSA-4 |
+//! | MSH-13 | The message is | MSA-4 |
 //! | --- | --- | --- |
-//! | the last one + 1, or any where there is none | as without a number; refused for good, it uses its number up, too | the same |
-//! | another | not taken, unless it is known: then it gets its first answer | the last one + 1 |
-//! | 0, the link starts again | not stored | the last one + 1, or -1 where there is none |
-//! | -1, the numbers begin again | not stored; the last one is forgotten | -1 |
+//! | last + 1, or any if there is no last | handled as usual; a permanent refusal also consumes the number | MSH-13 |
+//! | any other positive number | refused, unless it is a duplicate, which gets its first answer again | last + 1 |
+//! | 0 (restart the link) | not stored | last + 1, or -1 if there is no last |
+//! | -1 (reset the numbering) | not stored, and the last number is forgotten | -1 |
 //!
-//! A message without a number is taken as on any other listener.
+//! A message without a number is handled as on any other listener.
 
 use std::sync::Arc;
 
@@ -28,21 +28,22 @@ use super::route::{ASKED_EVERY, Target};
 use super::{Inbound, Sink};
 use crate::denials::Denials;
 
-/// MSA-4 where any number may come next.
+/// The value of MSA-4 that tells the sender that any sequence number may come next.
 const ANY: i64 = -1;
 /// The largest number that fits in MSH-13: 15 digits.
 const NUMBER_MAX: i64 = 999_999_999_999_999;
 
-/// Where the senders' last numbers are kept. The cluster, but for tests.
+/// The store of each sender's last HL7 sequence number (MSH-13). This is the cluster, except in tests.
 pub(crate) trait Numbers: Send + Sync + 'static {
-    /// A sender's last number on an interface, 0 for none.
+    /// Returns a sender's last sequence number on an interface, or 0 if there is none.
     fn last<'a>(
         &'a self,
         interface: &'a str,
         sender: &'a str,
     ) -> BoxFuture<'a, Result<u64, CallError>>;
 
-    /// Changes it, as long as it is the one that was read.
+    /// Changes a sender's last sequence number from `from` to `to`. Fails as stale if the stored number is no longer
+    /// `from`.
     fn change<'a>(
         &'a self,
         interface: &'a str,
@@ -72,18 +73,18 @@ impl Numbers for Admin {
     }
 }
 
-/// MSH-13.
+/// The value of MSH-13: a message's sequence number, or one of the two control values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Number {
-    /// 0: the link starts again.
+    /// The value 0, with which the sender restarts the link and asks which number is expected next.
     Restart,
-    /// -1: the numbers begin again.
+    /// The value -1, with which the sender resets the numbering, so that any number may come next.
     Reset,
     Of(u64),
 }
 
 impl Number {
-    /// `None` where the message has none.
+    /// Parses MSH-13. Returns `None` if the field is blank.
     fn read(msh: &Msh<'_>) -> Result<Option<Self>, Refusal> {
         let field = msh.sequence_number();
         if is_blank(field) {
@@ -108,7 +109,8 @@ impl Number {
     }
 }
 
-/// A numbered message, and the one whose numbers it goes by.
+/// The sequence number protocol for one message: the message's MSH-13, and the sender and interface whose last number
+/// it must follow.
 pub(super) struct Link<'a, K> {
     numbers: &'a dyn Numbers,
     denials: &'a Denials,
@@ -118,7 +120,7 @@ pub(super) struct Link<'a, K> {
 }
 
 impl<K: Sink> Inbound<K> {
-    /// Refuses what is no number, where numbers are looked at.
+    /// Refuses a message whose MSH-13 is invalid, if the listener uses sequence numbers.
     pub(super) fn check_number(&self, msh: &Msh<'_>) -> Result<(), Refusal> {
         match self.numbers {
             Some(_) => Number::read(msh).map(drop),
@@ -126,7 +128,8 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// `None` where numbers are not looked at, or the message has none.
+    /// Prepares the sequence number protocol for a message. Returns `None` if the listener does not use sequence
+    /// numbers, or the message has none.
     pub(super) fn link(&self, msh: &Msh<'_>, target: &Arc<Target<K>>) -> Option<Link<'_, K>> {
         let numbers = self.numbers.as_deref()?;
         Some(Link {
@@ -138,7 +141,9 @@ impl<K: Sink> Inbound<K> {
         })
     }
 
-    /// MSA-4 of the reply to a message that ended so.
+    /// Returns the expected sequence number (MSA-4) for a reply with this verdict. A rejection also consumes the
+    /// message's number. Returns `None` if the protocol does not apply to the message, or the number cannot be
+    /// determined.
     pub(super) async fn expected(&self, payload: &[u8], verdict: Verdict) -> Option<i64> {
         self.numbers.as_ref()?;
         let msh = self.addressed(payload).ok()?.msh();
@@ -149,7 +154,8 @@ impl<K: Sink> Inbound<K> {
 }
 
 impl<K: Sink> Link<'_, K> {
-    /// Hands the message over. `None` where there is nothing to hand over: it only says how the link goes on.
+    /// Submits the message under its sequence number. Returns `None` after a successful control message (MSH-13 is 0 or
+    /// -1), which is not stored.
     pub(super) async fn take(
         &self,
         id: Uuid,
@@ -158,7 +164,7 @@ impl<K: Sink> Link<'_, K> {
     ) -> Option<Answer> {
         let intake = &self.target.intake;
         let Number::Of(number) = self.number else {
-            // What was sent before counts.
+            // Let the messages in flight finish first, because they may still advance the last number.
             intake.settled().await;
             let forgotten = match self.number {
                 Number::Reset => self.forget().await,
@@ -171,7 +177,8 @@ impl<K: Sink> Link<'_, K> {
         if !is_first(&answer) {
             return Some(answer);
         }
-        // Where another message was the first meanwhile, the reply to this one names the expected number.
+        // The sender has no last number yet, so any number is allowed: store the preceding number and resubmit. If
+        // another message came first meanwhile, the cluster refuses this one, and the reply names the expected number.
         Some(match self.change(0, number - 1).await {
             Ok(()) => intake.take(id, message, arrival).await,
             Err(error) => Err(error),
@@ -187,7 +194,8 @@ impl<K: Sink> Link<'_, K> {
         }
     }
 
-    /// A message that is refused for good uses its number up. The cluster sees to that where it is the one that refuses.
+    /// Consumes the sequence number of a permanently refused message, if that number was the expected one, and returns
+    /// MSA-4. If the refusal came from the cluster, the cluster has already consumed the number.
     async fn use_up(&self, number: u64) -> Result<i64, SendError> {
         loop {
             let last = self.last().await?;
@@ -215,7 +223,8 @@ impl<K: Sink> Link<'_, K> {
         answered(self.denials, || self.numbers.last(interface, &self.sender)).await
     }
 
-    /// Changes the last number, unless it has changed meanwhile.
+    /// Changes the sender's last number from `from` to `to`. Does nothing, and succeeds, if the number is no longer
+    /// `from`.
     async fn change(&self, from: u64, to: u64) -> Result<(), SendError> {
         let interface = self.target.interface.as_str();
         match answered(self.denials, || {
@@ -229,7 +238,8 @@ impl<K: Sink> Link<'_, K> {
     }
 }
 
-/// Asks until a leader answers: the reply is delayed meanwhile, as every reply is without one.
+/// Retries a call until it succeeds or is permanently refused. The reply to the sender is delayed meanwhile, like every
+/// reply while there is no leader.
 async fn answered<'a, T>(
     denials: &Denials,
     ask: impl Fn() -> BoxFuture<'a, Result<T, CallError>>,
@@ -246,7 +256,8 @@ async fn answered<'a, T>(
     }
 }
 
-/// A field as a refusal may show it. Where a separator too many has shifted the fields it holds anything, a name even.
+/// Formats an invalid MSH-13 for the text of a refusal. Only numeric-looking values are quoted, because an extra
+/// separator may have shifted patient data, such as a name, into the field.
 fn shown(field: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_digit() || b"+-.".contains(byte);
     if field.iter().all(is_plain) {
@@ -256,12 +267,13 @@ fn shown(field: &[u8]) -> String {
     }
 }
 
-/// Whether a message was refused because its sender has no number yet, and its own is not 1.
+/// Returns true if the cluster refused a message because the sender has no last number yet and the message's number is
+/// not 1.
 fn is_first(answer: &Answer) -> bool {
     matches!(answer, Err(SendError::Refused(refusal)) if refusal.expected_producer_sequence == Some(1))
 }
 
-/// What is expected after the last number.
+/// Returns the value of MSA-4 that follows the last sequence number. `last` is 0 if there is none.
 fn after(last: u64) -> i64 {
     match last {
         0 => ANY,

@@ -1,4 +1,4 @@
-//! Outcomes and control ids for the replies to senders.
+//! Maps ingest and framing errors to the outcomes of HL7 replies, and generates the replies' control ids.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,7 +10,8 @@ use crate::config::Identity;
 use crate::connection::ReadError;
 use crate::mllp::FrameError;
 
-/// Generates control ids for replies: an MSH-10 of our own, 18 characters, different from those of an earlier start.
+/// Generates the control ids (MSH-10) of the gateway's replies. Each id has 18 characters, and includes the start time
+/// so that ids do not repeat after a restart.
 pub(crate) struct ReplyIds {
     started: u32,
     next: AtomicU64,
@@ -22,7 +23,7 @@ impl ReplyIds {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         Self {
-            // The low 32 bits: a label, not a time.
+            // Truncating to 32 bits is harmless, because the value only distinguishes one start from another.
             started: since.as_secs() as u32,
             next: AtomicU64::new(1),
         }
@@ -34,7 +35,8 @@ impl ReplyIds {
     }
 }
 
-/// Outcome of a message that was not accepted: rejected if the same bytes will never be taken, an error if they may be.
+/// Converts an ingest error into the outcome for the HL7 reply: `Rejected` if the same bytes will never be accepted,
+/// and `Failed` if a retry may succeed.
 pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) -> Outcome {
     let text = match error {
         SendError::Refused(refusal) => match refusal.reason {
@@ -105,7 +107,8 @@ fn conflict(interface: &str, identity: Identity, sequence: Option<u64>) -> Strin
     )
 }
 
-/// Outcome of a broken frame. Sending the same bytes again helps only if the frame was cut.
+/// Converts a read error into the outcome for the HL7 reply. Only a frame that was cut short counts as `Failed`,
+/// because only then can resending the same bytes help.
 pub(super) fn of_broken_frame(error: &ReadError) -> Outcome {
     let refusal = Refusal::new(ErrorCondition::SegmentSequence, error.to_string());
     match error {

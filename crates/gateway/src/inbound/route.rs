@@ -1,13 +1,13 @@
-//! Finds each message's interface on an address that takes messages for many.
+//! Finds the interface of each message, on a listener that serves many interfaces.
 //!
-//! Each message is looked at by itself: its fields fill in the listener's template, and the result is looked up in the
-//! table of names or, if it isn't there, is itself the interface's name. If the cluster has no such interface, the
-//! message is rejected, or the interface is created as a copy of another. If the fields make no valid name, the message
-//! is rejected and the reply names the field.
+//! Each message is routed independently. Its header fields fill in the listener's template, and the result is looked up
+//! in the listener's `names` table. A result that is not in the table is used directly as the interface name. If the
+//! cluster has no such interface, the message is rejected, or the interface is created as a copy of a template
+//! interface. If the fields do not form a valid name, the message is rejected and the reply names the field.
 //!
-//! An interface costs a few hundred bytes here, from its first message on: it has no task, no connection and no queue
-//! of its own. All interfaces of an address share one producer; the part of its queue that one interface may take is
-//! bounded, so that a paused interface does not hold up the others.
+//! From its first message on, an interface costs a few hundred bytes here, and has no task, connection or queue of its
+//! own. All interfaces of a listener share one producer. Each may use only a bounded part of the producer's queue, so
+//! that a paused interface does not hold up the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,48 +30,52 @@ use crate::config::Unknown;
 use crate::denials::Denials;
 use crate::template::Template;
 
-/// Most lookups at the cluster at once.
+/// Maximum number of concurrent interface lookups in the cluster, for each listener.
 const ASKED_AT_ONCE: usize = 16;
-/// Number of lookups at once from which it is cheaper to list the interfaces.
+/// Number of concurrent lookups at which listing the interfaces becomes cheaper than looking each one up.
 const LISTED_FROM: usize = 4;
-/// Pause before a lookup that found no leader is repeated.
+/// Pause before retrying a call to the cluster that failed transiently, for example for lack of a leader.
 pub(super) const ASKED_EVERY: Duration = Duration::from_secs(1);
-/// Time for which a count of the cluster's interfaces stays valid: other gateways may create some, too.
+/// How long a cached count of the cluster's interfaces stays valid. The count goes stale because other gateways create
+/// interfaces too.
 const COUNTED_FOR: Duration = Duration::from_secs(5);
 
-/// An interface and the intake that takes its messages.
+/// An interface's name, and the intake that submits messages to that interface.
 pub(crate) struct Target<K> {
     pub(crate) interface: String,
     pub(crate) intake: Intake<K>,
 }
 
-/// The interfaces of one listening address.
+/// Maps each message that a listener receives to its interface.
 pub(crate) enum InterfaceRouter<K> {
-    /// All messages belong to one interface.
+    /// All of the listener's messages belong to one fixed interface.
     One(Arc<Target<K>>),
-    /// Each message names its interface.
+    /// The interface is derived from each message's MSH header.
     ByHeader(Box<RoutedInterfaces<K>>),
 }
 
-/// Creates the intake of an interface.
+/// A function that creates the intake for the interface with the given name.
 pub(super) type OpenIntake<K> = dyn Fn(&str) -> Intake<K> + Send + Sync;
 
-/// Interfaces that are found from the headers of messages.
+/// The routing state of a listener that derives each message's interface from the MSH header.
 pub(crate) struct RoutedInterfaces<K> {
     route: Route,
     directory: Box<dyn Directory>,
     open: Box<OpenIntake<K>>,
     known: Mutex<KnownInterfaces<K>>,
     asked: Semaphore,
-    /// The last name that was listed; `None` once the listing has ended.
+    /// The pagination cursor for listing the cluster's interfaces: the last name received. `None` once the listing has
+    /// finished or failed.
     listed: tokio::sync::Mutex<Option<String>>,
 }
 
-/// Rules that turn a header into an interface's name.
+/// The rules that turn an MSH header into an interface name: a template, and a table that maps some of the template's
+/// results to other names.
 pub(crate) struct Route {
     template: Template,
     names: BTreeMap<String, String>,
-    /// Names on the right side of the table: no other fields may lead there.
+    /// The interface names to which `names` maps. A message may reach these interfaces only through the table, not by
+    /// spelling out the name.
     taken: BTreeSet<String>,
 }
 
@@ -94,12 +98,14 @@ impl Route {
         self.template.check(msh, &made)?;
         match String::from_utf8(made) {
             Ok(name) if !self.taken.contains(&name) => Ok(name),
-            // The table lists that interface under other fields; text that is not UTF-8 was refused before.
+            // The `names` table reserves this interface for other field values. The UTF-8 error cannot occur, because
+            // `check` allows only ASCII.
             _ => Err(self.unknown()),
         }
     }
 
-    /// Refusal of a message whose interface does not exist. It names the fields that were used to look for it.
+    /// Builds the refusal for a message whose interface does not exist. The text names the header fields from which the
+    /// name was derived.
     fn unknown(&self) -> Refusal {
         let fields = self.template.fields();
         self.refusal(
@@ -116,28 +122,28 @@ impl Route {
     }
 }
 
-/// Knows which interfaces exist: the cluster, except in tests.
+/// Looks up, lists and creates interfaces. This is the cluster, except in tests.
 pub(crate) trait Directory: Send + Sync + 'static {
-    /// Looks up an interface, and creates it if it is missing and may be created.
+    /// Looks up an interface. A missing interface is created if the listener's configuration allows that.
     fn find(&self, name: String) -> BoxFuture<'_, Result<Found, CallError>>;
 
-    /// Returns a page of the names that follow `after`, in order.
+    /// Returns one page of the interface names that sort after `after`, in order.
     fn list(&self, after: String) -> BoxFuture<'_, Result<Vec<String>, CallError>>;
 }
 
 /// Result of looking up an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// It exists, or was created.
+    /// The interface exists, or has just been created.
     There,
-    /// It does not exist.
+    /// The interface does not exist, and the listener does not create interfaces.
     Missing,
-    /// It does not exist, and the limit for creating interfaces is reached.
+    /// The interface does not exist, and the listener has reached its limit for creating interfaces.
     Full {
-        /// Most interfaces with the listener's prefix.
+        /// Maximum number of interfaces with the listener's prefix.
         cap: usize,
     },
-    /// It does not exist, and neither does the interface that it would be a copy of.
+    /// The interface does not exist, and neither does the template interface from which it would be copied.
     NoTemplate,
 }
 
@@ -157,8 +163,8 @@ impl<K: Sink> InterfaceRouter<K> {
         }))
     }
 
-    /// Finds the interface of a message by its header. If the interface is not known here yet, waits for a leader as
-    /// long as it takes.
+    /// Finds a message's interface from the header. An interface that is not cached is looked up in the cluster, which
+    /// waits for a leader without a timeout.
     pub(super) async fn of(
         &self,
         msh: &Msh<'_>,
@@ -176,7 +182,8 @@ impl<K: Sink> InterfaceRouter<K> {
         }
     }
 
-    /// The name of a message's interface, which need not exist; empty if its header makes none.
+    /// Returns the name of a message's interface, without checking that the interface exists. Returns an empty string
+    /// if the header forms no valid name.
     pub(super) fn name_of(&self, msh: &Msh<'_>) -> String {
         match self {
             Self::One(target) => target.interface.clone(),
@@ -184,7 +191,8 @@ impl<K: Sink> InterfaceRouter<K> {
         }
     }
 
-    /// Forgets an interface that no longer exists, so that it is looked up again, if messages name their interfaces.
+    /// Removes a deleted interface from the cache. Returns true if the interface was cached, so that another lookup
+    /// could help. A listener with a fixed interface always returns false.
     pub(super) fn forget(&self, interface: &str) -> bool {
         match self {
             Self::One(_) => false,
@@ -212,7 +220,7 @@ impl<K: Sink> RoutedInterfaces<K> {
                         self.route.refusal(ErrorCondition::Internal, text),
                     ));
                 }
-                // The reply is delayed, like that of every message without a leader.
+                // Retry without a limit. The reply is delayed meanwhile, like every reply while there is no leader.
                 Err(_) => sleep(ASKED_EVERY).await,
             }
         };
@@ -238,7 +246,8 @@ impl<K: Sink> RoutedInterfaces<K> {
         }
     }
 
-    /// Learns the next page of names while many lookups are under way. After an error, the lookups alone go on.
+    /// Prefetches the next page of interface names into the cache, if many lookups are in flight. An error ends the
+    /// prefetching permanently, and single lookups continue.
     async fn list_if_busy(&self) {
         if ASKED_AT_ONCE - self.asked.available_permits() >= LISTED_FROM
             && let Ok(mut listed) = self.listed.try_lock()
@@ -252,16 +261,17 @@ impl<K: Sink> RoutedInterfaces<K> {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownInterfaces<K>> {
-        // Nothing in there can be left half changed by a panic.
+        // Ignore poisoning: a panic cannot leave the cache inconsistent.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The cluster's interfaces.
+/// Looks up and creates interfaces through the cluster's admin API.
 pub(crate) struct ClusterDirectory {
     admin: Admin,
     unknown: Unknown,
-    /// Prefix of the names of all interfaces created here: those with it are counted.
+    /// The name prefix of all interfaces that this listener creates. Every interface with this prefix counts toward
+    /// `unknown.cap`.
     prefix: String,
     counted: tokio::sync::Mutex<Option<Counted>>,
 }
@@ -291,7 +301,8 @@ impl ClusterDirectory {
         }
     }
 
-    /// Passes on a change that the template has had since it was read. An update of the prefix may have missed the copy.
+    /// Updates a newly `created` interface if its `template` has changed since the template was read. A concurrent
+    /// update of all interfaces under the prefix may have missed the new interface.
     async fn catch_up(&self, created: Interface, template: &Interface) -> Result<(), CallError> {
         if let Some(latest) = self.exists(&template.name).await?
             && latest.config_version != template.config_version
@@ -310,7 +321,7 @@ impl ClusterDirectory {
     }
 
     async fn create(&self, name: &str, template: &str, cap: usize) -> Result<Found, CallError> {
-        // One at a time, so that the count is right.
+        // Hold the lock for the whole creation, so that concurrent creations cannot exceed the cap.
         let mut counted = self.counted.lock().await;
         if self.exists(name).await?.is_some() {
             return Ok(Found::There);
@@ -354,7 +365,7 @@ impl ClusterDirectory {
                     tracing::warn!(interface = name, template, %error, "the new interface may lack its template's latest change");
                 }
             }
-            // Another gateway created it meanwhile.
+            // Another gateway created the interface meanwhile.
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::InterfaceExists => {}
             Err(error) => return Err(error),
         }
@@ -363,7 +374,8 @@ impl ClusterDirectory {
     }
 }
 
-/// The settings of a template's copy. An interface that only serves as a template is best kept paused.
+/// Returns the configuration for a new copy of a template interface. The copy is never paused, because an interface
+/// that serves only as a template is best kept paused.
 fn copy_of(template: &Interface) -> InterfaceConfig {
     InterfaceConfig {
         paused: false,

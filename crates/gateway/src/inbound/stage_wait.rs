@@ -1,9 +1,9 @@
 //! Delays the replies to a frame until its messages have left a stage (`reply_after`), so that a sender learns of a
 //! final rejection.
 //!
-//! The messages are stored before the wait begins, so everything but a rejection ends in the usual acceptance. The node
-//! ends a wait at once if it knows that the stage is down. A stage that only hangs is noticed by the time limit, and
-//! [`Stall`] then keeps the listener's senders from waiting for it.
+//! The messages are stored before the wait begins, so every outcome except a rejection leads to the usual acceptance.
+//! The node ends a wait immediately if it knows that the stage is down. A stage that merely hangs is detected by the
+//! timeout, and [`StallBreaker`] then keeps the listener's senders from waiting for that stage.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -24,14 +24,15 @@ use super::stall::{Admission, Stall};
 use crate::config::ReplyAfter;
 use crate::metrics::Metrics;
 
-/// Most calls of a gateway that wait at once. They share a connection, on which a node allows 1,024 calls by default.
+/// Maximum number of concurrent `AwaitStage` calls of a gateway. The calls share a connection, on which a node allows
+/// 1,024 calls by default.
 pub(crate) const WAITING_CALLS_MAX: usize = 512;
-/// Most calls at once for a frame whose messages belong to many interfaces.
+/// Maximum number of concurrent `AwaitStage` calls for one frame, whose messages may belong to many interfaces.
 const FRAME_CALLS_MAX: usize = 32;
 
-/// Waits for the outcomes of messages: the cluster, except in tests.
+/// Waits for the outcomes of messages at a stage. This is the cluster, except in tests.
 pub(crate) trait Outcomes: Send + Sync + 'static {
-    /// See [`Cluster::await_stage`].
+    /// Waits up to `limit` for `messages`, given as (id, sequence), to leave `stage`. See [`Cluster::await_stage`].
     fn wait<'a>(
         &'a self,
         interface: &'a str,
@@ -53,32 +54,34 @@ impl Outcomes for Cluster {
     }
 }
 
-/// A stored message whose reply waits.
+/// A stored message whose HL7 reply is delayed until a stage has processed it.
 pub(super) struct Awaited<'a> {
-    /// Index among the messages of its frame.
+    /// The message's index in its frame.
     pub(super) at: usize,
     pub(super) interface: &'a str,
     pub(super) id: Uuid,
     pub(super) sequence: u64,
 }
 
-/// The waits of one listener.
+/// Delays one listener's replies until the stage named in `reply_after` has processed the messages.
 pub(crate) struct StageWait {
     config: ReplyAfter,
     outcomes: Box<dyn Outcomes>,
-    /// The [`WAITING_CALLS_MAX`] permits that all listeners share.
+    /// Limits the concurrent calls of all listeners together to [`WAITING_CALLS_MAX`].
     calls: Arc<Semaphore>,
     metrics: Metrics,
     stall: Mutex<Stall>,
     warnings: LogThrottle,
     stop: CancellationToken,
-    /// Time for which waits go on after `stop`. It has to leave time for the replies.
+    /// How long waits continue after `stop` is cancelled. This is at most half of the shutdown timeout, to leave time
+    /// for writing the replies.
     grace: Duration,
     grace_end: OnceLock<Instant>,
 }
 
 impl StageWait {
-    /// `shutdown` is the time for which the gateway serves its connections after `stop`.
+    /// Creates the state for one listener. `shutdown` is how long the gateway keeps serving its connections after
+    /// `stop` is cancelled.
     pub(crate) fn new(
         config: ReplyAfter,
         outcomes: Box<dyn Outcomes>,
@@ -99,7 +102,8 @@ impl StageWait {
         })
     }
 
-    /// Waits for the messages of one frame. Returns the index and the reason of each that was finally rejected.
+    /// Waits until the messages of one frame have left the stage. Returns (index in the frame, reason) for each message
+    /// that was finally rejected. Does not wait if the stage has recently timed out.
     pub(super) async fn rejections(
         self: &Arc<Self>,
         messages: &[Awaited<'_>],
@@ -135,7 +139,8 @@ impl StageWait {
             .await
     }
 
-    /// Makes one call, for messages of one interface.
+    /// Waits for messages of one interface with a single call. Returns (index in the frame, reason) for each message
+    /// that was finally rejected.
     async fn rejections_among(
         &self,
         messages: &[&Awaited<'_>],
@@ -172,7 +177,8 @@ impl StageWait {
         rejections
     }
 
-    /// Returns one outcome for each message, also if the call fails.
+    /// Makes one `AwaitStage` call, and returns one outcome for each message. If the call fails, every outcome is
+    /// `TimedOut` or `Unknown`.
     async fn call(
         &self,
         interface: &str,
@@ -210,7 +216,8 @@ impl StageWait {
         })
     }
 
-    /// Waits for a message whose sender does not, in order to learn whether the stage answers in time again.
+    /// Waits for a message in the background, without delaying its reply, to learn whether the stage responds in time
+    /// again.
     fn probe(self: &Arc<Self>, message: &Awaited<'_>) {
         let wait = Arc::clone(self);
         let interface = message.interface.to_owned();
@@ -247,7 +254,7 @@ impl StageWait {
     }
 }
 
-/// The label `result` of the metric.
+/// Returns the value of the label `result` in the metric `stage_waits`.
 const fn label_of(kind: Kind) -> &'static str {
     match kind {
         Kind::Done => "done",

@@ -1,37 +1,40 @@
-//! Decides whether a listener's senders wait for a stage that has just timed out.
+//! Decides whether a listener's replies wait for a stage that has recently timed out.
 //!
-//! After a timeout nobody waits for [`PAUSE`]. Meanwhile the gateway *probes*: it waits for one message at a time
-//! without delaying that message's sender. A probe that times out renews the pause, so a stage that hangs for an hour
-//! costs a busy sender one time limit. A probe that returns in time ends the pause, so a single slow message hardly
-//! interrupts the waits. After two timeouts within [`PAUSE`] the pause runs its course, because a stage that hangs for
-//! every other message would otherwise hold the senders most of the time.
+//! After a timeout, waiting is suspended for [`PAUSE`]. Meanwhile the gateway *probes*: it waits for one message at a
+//! time without delaying that message's reply. A probe that times out renews the pause, so a stage that hangs for an
+//! hour costs a busy sender only one timeout. A probe that returns in time ends the pause, so a single slow message
+//! hardly interrupts the waits. After two timeouts within [`PAUSE`], no probe ends the pause early, because a stage
+//! that hangs on every other message would otherwise block the senders most of the time.
 //!
-//! The state belongs to the listener and not to an interface, because one connection may carry thousands of those.
+//! The state is kept per listener and not per interface, because one connection may carry messages for thousands of
+//! interfaces.
 
 use std::time::Duration;
 
 use ordo_client::proto::StageOutcomeKind as Kind;
 use tokio::time::Instant;
 
-/// Time after a timeout in which no sender waits.
+/// How long replies stop waiting for the stage after a timeout.
 pub(super) const PAUSE: Duration = Duration::from_secs(10);
 
-/// What to do about a frame.
+/// Whether the replies to a frame wait for the stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     Wait,
-    /// Reply at once, and report the outcome of one of the frame's messages to [`Stall::probed`].
+    /// Reply immediately, but wait for one of the frame's messages in the background, and pass the outcome to
+    /// [`StallBreaker::record_probe`].
     Probe,
-    /// Reply at once.
+    /// Reply immediately, because waiting is paused and another probe is already in flight.
     Skip,
 }
 
+/// Pauses a listener's waits for a stage after a timeout, and ends the pause early if a probe succeeds.
 #[derive(Default)]
 pub(super) struct Stall {
     timed_out_at: Option<Instant>,
-    /// True if the last timeout came within [`PAUSE`] of the one before.
+    /// True if the last timeout came within [`PAUSE`] of the previous timeout.
     is_repeated: bool,
-    /// True if a probe has ended the pause.
+    /// True if a successful probe has ended the pause that the last timeout began.
     has_recovered: bool,
     is_probing: bool,
 }
@@ -47,7 +50,7 @@ impl Stall {
         }
     }
 
-    /// Notes a timeout. Returns true if it begins a pause.
+    /// Records a timeout. Returns true if the timeout begins a pause, and false if it extends one.
     pub(super) fn timed_out(&mut self, now: Instant) -> bool {
         let begins_pause = !self.is_paused(now);
         self.is_repeated = self.is_recent(now);

@@ -1,7 +1,8 @@
-//! Tells the gateway's report which senders are refused and which get through.
+//! Records which senders are refused and which get through, for the gateway's periodic report to the cluster.
 //!
-//! Many senders may share an IP address, so the address identifies a sender only where nothing else does. A message's
-//! sender is its MSH-3 and MSH-4 on one interface, and a handshake's sender is the name in its certificate.
+//! Many senders may share an IP address, so the address identifies a sender only as a last resort. The sender of a
+//! message is identified by MSH-3, MSH-4 and the interface. The sender of a TLS handshake is identified by the name in
+//! its certificate.
 
 use std::net::SocketAddr;
 
@@ -18,7 +19,8 @@ use crate::config::ListenerReplies;
 use crate::report::{PartnerCertificates, Subject};
 
 impl<K: Sink> Inbound<K> {
-    /// Performs a handshake, and reports a refusal.
+    /// Performs the TLS handshake. On failure, records the refused connection for the gateway's report and returns
+    /// `None`.
     pub(super) async fn handshake(
         &self,
         port: &TlsPort,
@@ -27,7 +29,7 @@ impl<K: Sink> Inbound<K> {
     ) -> Option<(Box<dyn Io>, Session)> {
         let (accepted, presented) =
             with_presented_certificate(port.accept(stream, Some(peer))).await;
-        // Health checks end in these ways.
+        // Do not report the failures that health checks cause.
         if let Err(error) = &accepted
             && !matches!(error.cause, Cause::Probe | Cause::Closed | Cause::Timeout)
         {
@@ -66,7 +68,8 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Reports the gateway's refusal of a message.
+    /// Records for the gateway's report that the gateway has refused a message, and whether a reply tells the sender
+    /// so.
     pub(super) fn report_refusal(
         &self,
         payload: &[u8],
@@ -85,7 +88,8 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Reports that a sender waits because the cluster refuses the gateway's credentials or role.
+    /// Records for the gateway's report that a sender's reply is delayed because the cluster refuses the gateway's
+    /// credentials or role.
     pub(super) fn report_denial(&self, payload: &[u8], peer: SocketAddr, denial: &Refusal) {
         let (sender, who) = self.sending(payload, peer);
         let text = format!(
@@ -95,8 +99,9 @@ impl<K: Sink> Inbound<K> {
         self.troubles.refused(sender, text);
     }
 
-    /// Reports a message that is stored, before any wait for a stage. A stage's first rejection is no refusal, because
-    /// the cluster knows of it.
+    /// Records a stored message for the gateway's report, before any wait for a stage. The message counts as getting
+    /// through, unless it is a duplicate that gets no reply or that a stage has already rejected. A stage's first
+    /// rejection is not reported, because the cluster knows of it.
     pub(super) fn report_stored(
         &self,
         payload: &[u8],
@@ -128,7 +133,8 @@ impl<K: Sink> Inbound<K> {
         Subject::of(&[b"connection", self.interface.as_bytes(), name.as_bytes()])
     }
 
-    /// The sender of a message, and its description, which has none of the message's content.
+    /// Identifies the sender of a message. Returns the sender's hash and a human-readable description that contains no
+    /// message content.
     fn sending(&self, payload: &[u8], peer: SocketAddr) -> (Subject, String) {
         let address = peer.ip().to_canonical().to_string();
         let Ok(message) = self.addressed(payload) else {

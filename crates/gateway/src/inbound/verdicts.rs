@@ -1,7 +1,8 @@
 //! Turns the acceptance of a stored message into a refusal if a stage has finally rejected the message.
 //!
-//! Such a refusal is not the gateway's own. It has a count of its own, and is neither logged, listed nor stored in
-//! `inbound.refused_interface`: the cluster has the message, and a worker's reason may quote its content.
+//! Such a refusal is kept apart from the gateway's own refusals. It has a separate metric, and is not logged, listed or
+//! stored in `inbound.refused_interface`, because the cluster already has the message and a worker's reason may quote
+//! message content.
 
 use bytes::Bytes;
 use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal, Verdict};
@@ -12,28 +13,29 @@ use super::stage_wait::Awaited;
 use super::{Inbound, Sink};
 use crate::config::ListenerReplies;
 
-/// What the stages have made of a stored message, as far as the gateway knows.
+/// Whether a stage has finally rejected a stored message, as far as the gateway knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum StageVerdict {
     #[default]
     NotRejected,
-    /// The message stands finally rejected, for this reason.
+    /// A stage has finally rejected the message, for this reason.
     Rejected(String),
-    /// The message is a duplicate, and the node could not read the history of its original.
+    /// The message is a duplicate, and the node could not read the history of the first copy, so the verdict is
+    /// unknown.
     Unreadable,
 }
 
-/// A message that the gateway has stored or refused.
+/// The result of handling one inbound message, which was either stored or refused. The HL7 reply is built from this.
 pub(super) struct HandedOver {
-    /// The outcome without regard to the stages.
+    /// The outcome of ingest, before any rejection by a stage is applied.
     pub(super) outcome: Outcome,
-    /// The message's interface, if that is known.
+    /// The message's interface. `None` if the message could not be parsed or routed.
     pub(super) interface: Option<String>,
-    /// The id and the sequence of a stored message.
+    /// The message's id and sequence. `None` if the message was not stored.
     pub(super) stored_as: Option<(Uuid, u64)>,
     pub(super) is_duplicate: bool,
     pub(super) verdict: StageVerdict,
-    /// MSA-4 of the reply.
+    /// The expected HL7 sequence number, for MSA-4 of the reply. `None` if the sequence number protocol does not apply.
     pub(super) expected: Option<i64>,
 }
 
@@ -51,7 +53,8 @@ impl HandedOver {
 }
 
 impl<K: Sink> Inbound<K> {
-    /// With `reply_after`, waits for the stored messages of a frame that ask for a reply, and notes their rejections.
+    /// If the listener has `reply_after`, waits until the frame's messages have left the stage, and sets the `verdict`
+    /// of the rejected ones. Only stored messages that get a reply are waited for.
     pub(super) async fn await_verdicts(&self, payloads: &[Bytes], messages: &mut [HandedOver]) {
         let Some(stage_wait) = &self.stage_wait else {
             return;
@@ -79,7 +82,8 @@ impl<K: Sink> Inbound<K> {
         }
     }
 
-    /// Counts and returns the outcome that replaces a stored message's acceptance, if there is one.
+    /// Returns the refusal that replaces a stored message's acceptance because of a stage's verdict, and counts the
+    /// refusal in the metrics. Returns `None` if the acceptance stands.
     pub(super) fn refusal_by_stage(&self, message: &HandedOver) -> Option<Outcome> {
         let interface = message.interface.as_deref()?;
         match &message.verdict {

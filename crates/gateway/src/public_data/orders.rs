@@ -1,4 +1,5 @@
-//! The orders of `hl7-orders`, through the codec, the acknowledgements and the demo's stages.
+//! Runs the lab orders of the public data set `hl7-orders` through the MLLP codec, the acknowledgement builder and the
+//! demo's stages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use tokio_util::codec::{Decoder, Encoder};
 
 use crate::mllp::MllpCodec;
 
-/// File names and contents, sorted.
+/// Returns the contents of the data set's `.hl7` files, by file name.
 fn messages() -> BTreeMap<String, Vec<u8>> {
     let paths = std::fs::read_dir(super::directory("hl7-orders"))
         .unwrap()
@@ -171,7 +172,8 @@ fn enrich_leaves_every_byte_as_it_was_and_keeps_the_segment_ends() {
             .copied()
             .map(char::from)
             .unwrap();
-        // Each of them ends its last segment, so the new one begins at once and gets the same end as MSH.
+        // Every sample has a terminator after its last segment, so the added segment follows directly. It must end with
+        // the same terminator as MSH.
         assert!(
             added.starts_with("ZOR|1|") && added.ends_with(first_end),
             "{name}: {added:?}"

@@ -1,4 +1,4 @@
-//! Warnings about the certificates of the gateway and of its partners.
+//! Warns of expiring TLS certificates: the gateway's own, and those of its *partners*, the senders and receivers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,23 +13,27 @@ use tokio::time::Instant;
 use super::Subject;
 use crate::tls::TlsFiles;
 
-/// The time before a certificate's expiry from which it is reported, but at most a third of its lifetime.
+/// How long before a certificate's expiry the warning begins. For a short-lived certificate, a third of its lifetime is
+/// used if that is less.
 const WARNED_BEFORE_MS: u64 = 30 * 24 * 3_600_000;
-/// Most partners that are kept. The certificate that expires last goes first.
+/// Maximum number of senders and receivers whose certificates are tracked. The certificate that expires last is evicted
+/// first.
 const PARTNERS_MAX: usize = 4_096;
 
-/// The certificate that each partner has presented in its last successful handshake.
+/// The certificate that each sender and receiver presented in its last successful handshake, keyed by a human-readable
+/// description of that partner.
 #[derive(Default)]
 pub(crate) struct PartnerCertificates(Mutex<BTreeMap<String, Partner>>);
 
 struct Partner {
     certificate: Arc<Certificate>,
-    /// The last time at which a sender was connected. A receiver has none, and is never forgotten.
+    /// For a sender, when it was last seen connected. `None` for a receiver, whose entry never expires.
     connected_at: Option<Instant>,
 }
 
 impl PartnerCertificates {
-    /// The sender counts as connected for as long as the caller keeps `certificate`.
+    /// Records the certificate that a sender presented. The sender counts as connected for as long as the caller holds
+    /// its `Arc` of `certificate`.
     pub(crate) fn sender(&self, listener: &str, certificate: &Arc<Certificate>) {
         let name = quoted(Self::name_of(certificate));
         let partner = Partner {
@@ -47,7 +51,8 @@ impl PartnerCertificates {
         self.keep(format!("receiver {server_name} ({table})"), partner);
     }
 
-    /// The name that a certificate has in common with its successor.
+    /// Returns a name that stays the same when the certificate is renewed: the common name, or else the first
+    /// alternative name.
     pub(crate) fn name_of(certificate: &Certificate) -> &str {
         match certificate.names.first() {
             Some(name) if certificate.common_name.is_empty() => name,
@@ -57,7 +62,8 @@ impl PartnerCertificates {
 
     fn keep(&self, owner: String, mut partner: Partner) {
         let mut partners = self.partners();
-        // A short connection must not take the place of an open one with the same certificate.
+        // Keep the `Arc` that an open connection with the same certificate holds. Otherwise the sender would count as
+        // disconnected as soon as the newer connection ends.
         if let Some(known) = partners.get(&owner)
             && known.certificate == partner.certificate
             && Arc::strong_count(&known.certificate) > 1

@@ -1,6 +1,7 @@
-//! The senders whose messages do not get through.
+//! Tracks the senders whose messages do not get through, to warn of them in the gateway's report.
 //!
-//! While no sender is in trouble, an accepted message costs one atomic read here.
+//! A *pass* is the opposite event: a sender's message or connection is accepted, which ends the warnings about that
+//! sender's repeated refusals or repeats. While no sender has a problem, a pass costs only one atomic read.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,36 +18,44 @@ use tokio::time::Instant;
 
 use super::Subject;
 
-/// The number of refusals in a row, or of repeats of one message, that raises a warning.
+/// The number of consecutive refusals, or of duplicates of one message, that raises a warning about a sender.
 const WARNED_FROM: usize = 3;
-/// The number of a sender's latest repeats that are compared, since a sender may repeat several messages in turn.
+/// How many of a sender's latest duplicates are remembered. One is not enough, because a sender may cycle through
+/// several messages.
 const REPEATS_COMPARED: usize = 64;
-/// Most troubles that are kept. The oldest goes first, and a warning only if all are warnings.
+/// Maximum number of tracked sender problems. The oldest is evicted first, and problems that have raised a warning are
+/// evicted last.
 const TROUBLES_MAX: usize = 4_096;
-/// The time for which a pass is kept, in case the leader has a warning about its sender, and the number that is kept.
+/// How long the gateway remembers that a sender got through, in case the leader turns out to have a warning about that
+/// sender.
 const PASS_KEPT_FOR: Duration = Duration::from_secs(60);
+/// Maximum number of senders whose last success is remembered, apart from those about which the leader is warning.
 const PASSES_MAX: usize = 65_536;
 
-/// What has gone wrong with senders, and which of them have got through since.
+/// Tracks the senders that are refused or keep sending duplicates, and which of them have got through since.
 pub(crate) struct SenderTroubles {
     table: Mutex<Table>,
-    /// False while no pass could end a trouble, here or at the leader.
+    /// Whether successful messages must be recorded. False while no success could end a problem, either here or at the
+    /// leader, which lets the hot path skip the lock.
     needs_passes: AtomicBool,
 }
 
 #[derive(Default)]
 struct Table {
     troubles: BTreeMap<(Subject, Kind), Trouble>,
+    /// When each sender last got a message or a connection through.
     passes: BTreeMap<Subject, Instant>,
-    /// The senders of which the leader warns, which includes those from before this gateway's start.
+    /// The senders about which the leader has a warning. This includes warnings that were raised before this gateway
+    /// started.
     warned_by_leader: BTreeSet<Subject>,
 }
 
 struct Trouble {
     last_at: Instant,
-    /// The latest occurrences. Those that are equal count toward a warning.
+    /// The latest occurrences, newest first: the sender's hash for a refusal, or the message's hash for a duplicate.
+    /// Enough equal entries raise a warning.
     occurrences: VecDeque<Subject>,
-    /// `None` until the occurrences raise a warning.
+    /// The text of the warning. `None` until there are enough occurrences to raise one.
     warning: Option<String>,
 }
 
@@ -60,12 +69,12 @@ impl Default for SenderTroubles {
 }
 
 impl SenderTroubles {
-    /// Records a refusal of which the sender is not told.
+    /// Records a refusal that the sender gets no reply about. A single such refusal raises a warning.
     pub(crate) fn refused_silently(&self, sender: Subject, text: String) {
         self.record((sender, Kind::GatewayUnnoticedRefusal), sender, 1, text);
     }
 
-    /// Records a refusal of which the sender is told.
+    /// Records a refusal that the sender is told about. Only repeated refusals raise a warning.
     pub(crate) fn refused(&self, sender: Subject, text: String) {
         self.record(
             (sender, Kind::GatewayRepeatedRefusals),
@@ -75,7 +84,7 @@ impl SenderTroubles {
         );
     }
 
-    /// Records a duplicate that gets no reply.
+    /// Records a duplicate message that gets no reply. Repeated duplicates of one message raise a warning.
     pub(crate) fn repeated(&self, sender: Subject, message: Subject, text: String) {
         self.record(
             (sender, Kind::GatewayUnansweredRepeats),
@@ -85,7 +94,8 @@ impl SenderTroubles {
         );
     }
 
-    /// Records that a sender has got through. `subjects` is called only if that could end a trouble.
+    /// Records that a sender has got through, which ends the warnings about its repeated refusals or duplicates.
+    /// `subjects` computes the sender's hashes, and is called only if some problem could end.
     pub(crate) fn passed<S: IntoIterator<Item = Subject>>(&self, subjects: impl FnOnce() -> S) {
         if !self.needs_passes.load(Ordering::Relaxed) {
             return;
@@ -121,7 +131,7 @@ impl SenderTroubles {
         trouble.occurrences.push_front(occurrence);
         let equal = trouble.occurrences.iter().filter(|it| **it == occurrence);
         if trouble.warning.is_some() || equal.count() >= warned_from {
-            // Refusals have log lines of their own.
+            // Log only the warning about duplicates, because each refusal is already logged when it happens.
             if trouble.warning.is_none() && key.1 == Kind::GatewayUnansweredRepeats {
                 tracing::warn!("{text}");
             }
@@ -129,7 +139,8 @@ impl SenderTroubles {
         }
     }
 
-    /// The current warnings, and the passes that the leader needs. It also drops what has expired.
+    /// Drops expired entries. Returns the current warnings, and the latest success of each sender about which the
+    /// leader is warning.
     pub(super) fn report(&self) -> (Vec<GatewayWarning>, Vec<SenderPass>) {
         let table = &mut *self.table();
         (table.troubles).retain(|_, trouble| trouble.last_at.elapsed() < SENDER_WARNING_LASTS);

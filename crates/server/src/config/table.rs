@@ -1,4 +1,4 @@
-//! One table of a configuration.
+//! Typed access to the keys of one configuration table.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -11,12 +11,12 @@ use super::{Dict, Problem, Reader, Value};
 
 /// One table of a configuration.
 ///
-/// A getter returns `None` if the key is absent or its value is invalid; an invalid value is also recorded in the
-/// [`Reader`], together with `allowed`, the description of the valid values.
+/// A getter returns `None` if the key is absent or its value is invalid. An invalid value is also recorded as a problem
+/// in the [`Reader`], together with the getter's argument `allowed`, which describes the valid values.
 #[must_use = "`finish` reports the unknown keys"]
 pub struct Table<'a> {
     reader: &'a Reader,
-    /// Prefix of its keys: empty, `raft.` or `listen[0].`.
+    /// The prefix of this table's keys in error messages, such as `raft.` or `listen[0].`. Empty for the root table.
     path: String,
     values: Dict,
     known: Vec<&'static str>,
@@ -38,18 +38,19 @@ impl<'a> Table<'a> {
         self.values.contains_key(name)
     }
 
-    /// Reads a value as it was given.
+    /// Returns a key's raw value without validation, and marks the key as known.
     pub fn value(&mut self, name: &'static str) -> Option<Value> {
         self.known.push(name);
         self.values.get(name).cloned()
     }
 
-    /// Reads an optional value.
+    /// Reads an optional value. A value of the wrong type is recorded as a problem.
     pub fn get<T: DeserializeOwned>(&mut self, name: &'static str, allowed: &str) -> Option<T> {
         self.get_if(name, allowed, |_| true)
     }
 
-    /// Reads an optional value that must be `valid`.
+    /// Reads an optional value. A value that has the wrong type or fails the predicate `valid` is recorded as a
+    /// problem.
     pub fn get_if<T: DeserializeOwned>(
         &mut self,
         name: &'static str,
@@ -70,8 +71,8 @@ impl<'a> Table<'a> {
         text?.parse().ok()
     }
 
-    /// Reads an optional path. A value with several lines is not shown, because it may be a key that was pasted in
-    /// place of its file's name.
+    /// Reads an optional path. A multi-line or PEM value is refused without being quoted in the error, because it may
+    /// be a private key that was pasted in place of its file name.
     pub fn path(&mut self, name: &'static str, allowed: &str) -> Option<PathBuf> {
         let value = self.value(name)?;
         let found = match value.as_str() {
@@ -85,14 +86,14 @@ impl<'a> Table<'a> {
         None
     }
 
-    /// Overwrites `target` if the key has a valid value.
+    /// Overwrites `target` with the value of the key `name`, if that is present and valid.
     pub fn set<T: DeserializeOwned>(&mut self, name: &'static str, target: &mut T, allowed: &str) {
         if let Some(value) = self.get(name, allowed) {
             *target = value;
         }
     }
 
-    /// Reads a value whose absence is a problem.
+    /// Reads a value that must be present. A missing key is recorded as a problem.
     pub fn required<T: DeserializeOwned>(
         &mut self,
         name: &'static str,
@@ -101,7 +102,7 @@ impl<'a> Table<'a> {
         self.required_if(name, allowed, |_| true)
     }
 
-    /// Reads a value that must be present and `valid`.
+    /// Reads a value that must be present and must satisfy the predicate `valid`.
     pub fn required_if<T: DeserializeOwned>(
         &mut self,
         name: &'static str,
@@ -114,20 +115,22 @@ impl<'a> Table<'a> {
         self.get_if(name, allowed, valid)
     }
 
-    /// Reads a number within `range`.
+    /// Reads an optional number that must lie within `range`.
     pub fn number(&mut self, name: &'static str, range: RangeInclusive<u64>) -> Option<u64> {
         let allowed = format!("a number{}", bounds(&range));
         self.get_if(name, &allowed, |number| range.contains(number))
     }
 
-    /// Reads a size within `range`, in bytes: a number, or a string with a unit.
+    /// Reads an optional size in bytes that must lie within `range`. The value may be a number, or a string with a
+    /// unit.
     pub fn size(&mut self, name: &'static str, range: RangeInclusive<u64>) -> Option<u64> {
         self.quantity(name, &range, ("bytes", SIZE_EXAMPLES), |ByteSize(bytes)| {
             bytes
         })
     }
 
-    /// Reads a duration within `range`, in milliseconds: a number, or a string with a unit.
+    /// Reads an optional duration in milliseconds that must lie within `range`. The value may be a number, or a string
+    /// with a unit.
     pub fn duration(&mut self, name: &'static str, range: RangeInclusive<u64>) -> Option<u64> {
         let unit = ("milliseconds", DURATION_EXAMPLES);
         self.quantity(name, &range, unit, |Milliseconds(ms)| ms)
@@ -147,7 +150,7 @@ impl<'a> Table<'a> {
                 format!("{text:?}, which is {number}"),
                 "with a unit".to_owned(),
             ),
-            // The error names the cause and gives examples.
+            // The parse error already names the cause and gives examples, so `examples` is not added.
             (Err(error), Some(_)) => (render(&value), format!("with a unit ({})", error.kind)),
             (_, None) => (render(&value), format!("such as {examples}")),
         };
@@ -156,7 +159,7 @@ impl<'a> Table<'a> {
         None
     }
 
-    /// Opens the subtable `[name]`. It is empty if it is absent or not a table.
+    /// Opens the subtable `[name]`. Returns an empty table if the key is absent or is not a table.
     pub fn table(&mut self, name: &'static str) -> Table<'a> {
         let values = match self.value(name) {
             None => Dict::new(),
@@ -188,22 +191,24 @@ impl<'a> Table<'a> {
         tables
     }
 
-    /// Records that the value of a key, shown as `found`, is invalid.
+    /// Records a problem with the key `name`. `found` describes the invalid value, and `allowed` the valid values.
     pub fn invalid(&self, name: &str, found: impl Into<String>, allowed: &str) {
         self.record(name, "", found.into(), allowed);
     }
 
-    /// Records that an item of a list, shown as `found`, is invalid.
+    /// Records a problem with item `index` of the list `name`. `found` describes the invalid item, and `allowed` the
+    /// valid values.
     pub fn invalid_item(&self, name: &str, index: usize, found: String, allowed: &str) {
         self.record(name, &format!("[{index}]"), found, allowed);
     }
 
-    /// Records every key that was not asked for as unknown.
+    /// Records every key that the program has not read as an unknown key.
     pub fn finish(self) {
         let allowed = self.known.join(", ");
         for name in self.values.keys() {
             if !self.known.contains(&name.as_str()) {
-                // `tests/surface` finds the keys of both programs by this text.
+                // Keep this text: `tests/surface` searches for it to find the configuration keys of the node and the
+                // gateway.
                 self.invalid(name, "not a key of the configuration", &allowed);
             }
         }
@@ -246,7 +251,7 @@ pub fn render(value: &Value) -> String {
     }
 }
 
-/// The words that follow "a number" to describe a range.
+/// Describes a range in words that follow "a number" in an error message, such as " from 1 to 9".
 fn bounds(range: &RangeInclusive<u64>) -> String {
     match (*range.start(), *range.end()) {
         (0, u64::MAX) => String::new(),
@@ -255,7 +260,7 @@ fn bounds(range: &RangeInclusive<u64>) -> String {
     }
 }
 
-/// A key as a TOML file spells it, quoted where necessary.
+/// Formats a key as in a TOML file, with quotes if necessary.
 fn quoted(key: &str) -> String {
     let bare = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
     if !key.is_empty() && key.chars().all(bare) {

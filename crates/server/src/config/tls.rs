@@ -1,4 +1,4 @@
-//! The TLS tables of a configuration.
+//! Reads and validates the TLS tables of a configuration.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -11,23 +11,23 @@ use super::{Problem, Table, render};
 const CERTIFICATE: &str = "a PEM file with a valid certificate";
 const KEY: &str = "a PEM file with the certificate's unencrypted private key";
 const CA: &str = "a PEM file with the CA certificates that are trusted";
-/// Most fingerprints or serial numbers in one list. Every handshake searches it.
+/// Maximum number of fingerprints or serial numbers in one list. Every handshake searches the list linearly.
 const LIST_MAX: usize = 10_000;
 
-/// A key that only some TLS tables have. All have `certificate`, `key` and `ca`.
+/// A configuration key that only some TLS tables support. Every TLS table supports `certificate`, `key` and `ca`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsKey {
-    /// `mode`
+    /// The key `mode`: whether TLS is off, optional or required.
     Mode,
-    /// `fingerprints`
+    /// The key `fingerprints`: the pinned certificates of the other end.
     Fingerprints,
-    /// `denied_serials`
+    /// The key `denied_serials`: the serial numbers of certificates to refuse.
     DeniedSerials,
-    /// `client_certificate`
+    /// The key `client_certificate`: whether a listener asks clients for a certificate.
     ClientCertificate,
 }
 
-/// The values of a TLS table, before defaults are applied. No file is read.
+/// The values of a TLS table, before defaults are applied and before any of the named files is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsTable {
     mode: Option<Mode>,
@@ -40,7 +40,8 @@ pub struct TlsTable {
 }
 
 impl TlsTable {
-    /// Reads `certificate`, `key`, `ca` and the other `keys`. The caller reads its own keys and finishes the table.
+    /// Reads `certificate`, `key`, `ca` and the additional `keys` from `table`. The caller must read any further keys
+    /// and call `finish` on the table.
     pub fn read(table: &mut Table<'_>, keys: &[TlsKey]) -> Self {
         let mut read = Self::default();
         if keys.contains(&TlsKey::Mode) {
@@ -65,12 +66,14 @@ impl TlsTable {
         read
     }
 
-    /// The settings of a listener. Mode and files that its table lacks come from `inherited`. The mode defaults to
-    /// required if there is a certificate, and `client_certificate` to `verified_default` if there is a CA or a
-    /// fingerprint. Invalid combinations are recorded in `table`.
+    /// Builds the TLS settings of a listener, and records invalid combinations as problems in `table`.
+    ///
+    /// A mode or file that the table lacks is taken from `inherited`. The mode defaults to required if there is a
+    /// certificate or the table has any TLS key. `client_certificate` defaults to `verified_default` if there is a CA
+    /// or a fingerprint.
     #[must_use]
     pub fn listener(self, table: &Table<'_>, inherited: &Self, verified_default: Mode) -> Settings {
-        // A table with other TLS keys but no certificate is a mistake, and must not mean plaintext.
+        // A table with some TLS keys but no certificate is a mistake, and must not silently fall back to plaintext.
         let is_meant = self != Self::default() || inherited.certificate.is_some();
         let default = if is_meant { Mode::Required } else { Mode::Off };
         let mut settings = Settings {
@@ -101,7 +104,7 @@ impl TlsTable {
         settings
     }
 
-    /// The settings of outgoing connections that use TLS. Invalid combinations are recorded in `table`.
+    /// Builds the TLS settings for outgoing connections, and records invalid combinations as problems in `table`.
     #[must_use]
     pub fn outgoing(self, table: &Table<'_>) -> Settings {
         if !table.has("fingerprints") {
@@ -122,21 +125,22 @@ impl TlsTable {
         }
     }
 
-    /// Returns true if it names a file, but neither a mode nor a certificate, so that it turns nothing on.
+    /// Returns true if the table sets some key but neither a mode nor a certificate, so that it does not turn TLS on.
     #[must_use]
     pub fn lacks_certificate(&self) -> bool {
         self.mode.is_none() && self.certificate.is_none() && *self != Self::default()
     }
 }
 
-/// Returns true if the path of a token file looks like the token itself, which an error must not repeat.
+/// Returns true if the configured path of a token file looks like a token itself. An error message must not quote such
+/// a value.
 #[must_use]
 pub fn is_token(path: &Path) -> bool {
     let text = path.to_string_lossy();
     !text.contains(['/', '.']) && text.parse::<Secret>().is_ok()
 }
 
-/// Describes a file that cannot be used as a problem of `table`, such as `tls.peer` or `listen[0].tls`.
+/// Converts a file's load error into a configuration problem under `table`, such as `tls.peer` or `listen[0].tls`.
 #[must_use]
 pub fn file_problem(table: &str, error: &LoadError) -> Problem {
     let allowed = match error.setting {
@@ -148,7 +152,8 @@ pub fn file_problem(table: &str, error: &LoadError) -> Problem {
     Problem::new(key, format!("unusable: {}", error.text), allowed)
 }
 
-/// Records a missing file. An invalid value has been recorded already.
+/// Records a problem if the key `name` of a required file is missing. A key that is present but invalid was already
+/// recorded when it was read.
 fn require(table: &Table<'_>, name: &str, file: &Option<PathBuf>, allowed: &str) {
     if file.is_none() && !table.has(name) {
         table.invalid(name, "missing", allowed);
@@ -159,7 +164,7 @@ fn list<T: FromStr>(table: &mut Table<'_>, name: &'static str, allowed: &str) ->
     let Some(value) = table.value(name) else {
         return Vec::new();
     };
-    // No fingerprint at all would turn the check off.
+    // An empty list of fingerprints is refused, because it would turn pinning off.
     let min = usize::from(name == "fingerprints");
     let lists = format!("a list of {min} to {LIST_MAX} strings, each {allowed}");
     let items = match value.as_array() {

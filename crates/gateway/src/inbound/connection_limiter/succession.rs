@@ -1,7 +1,8 @@
-//! Keeps the order of a sender that asks for no replies, and closes each connection before it opens the next.
+//! Preserves the message order of a sender that asks for no replies and closes each connection before opening the next.
 //!
-//! Its connections are accepted in order, but read by separate tasks. So the first message of each waits until the earlier
-//! connections of the same host have ended, or have shown that they are not such a sender's.
+//! Such a sender's connections are accepted in order, but are read by separate tasks, which could reorder the messages.
+//! So the first message on each connection waits until the earlier connections from the same host have ended, or have
+//! shown that they belong to another kind of sender.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,30 +12,35 @@ use tokio::time::{Instant, timeout};
 use super::{ConnectionLimiter, ConnectionSlot, IDLE_MIN};
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Looks at a waiting connection before it counts as open. They are counted, since this process may stall.
+/// Number of polls that must find an earlier connection idle before that connection counts as persistent, and is no
+/// longer waited for. Polls are counted instead of time, because this process may stall.
 const IDLE_LOOKS_MAX: u32 = 100;
-/// More than the buffers between a sender and the gateway hold of a closed connection.
+/// Upper bound on the bytes that network buffers can hold for a connection that the sender has closed. An earlier
+/// connection that delivers more than this is still in use, and is no longer waited for.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
-/// Time after which a message for another interface, which may be paused, is no longer waited for.
+/// Maximum time to wait for an earlier connection whose message is for another interface, because that interface may be
+/// paused.
 const OTHER_INTERFACE_MAX: Duration = Duration::from_secs(10);
 
-/// Time in which a new connection shows what its sender asks for.
+/// Time that a new connection gets to deliver its first frame. Until then, the gateway assumes that the sender may be
+/// one that asks for no replies.
 const UNREAD_FOR: Duration = Duration::from_millis(100);
 
-/// What a connection has shown about its sender.
+/// What the gateway has observed about the sender on one connection.
 #[derive(Default)]
 pub(super) struct Sender {
     host: Option<IpAddr>,
     accepted_at: Option<Instant>,
-    /// Its last message asked for a reply.
+    /// True if the connection's last message asked for a reply.
     is_answered: bool,
-    /// The interface and the time of its last message, if that did not.
+    /// The interface and the arrival time of the connection's last message, if that message asked for no reply.
     unanswered: Option<(String, Instant)>,
     bytes: usize,
 }
 
 impl ConnectionLimiter {
-    /// Returns true if there is no slot, and one may be taken by a sender that gets no replies.
+    /// Returns true if no slot is free or evictable, and some connection may belong to a sender that asks for no
+    /// replies.
     pub(in crate::inbound) fn is_full_with_unanswered(&self) -> bool {
         let state = self.state();
         let may_be_unanswered = |member: &super::Member| {
@@ -64,7 +70,8 @@ impl ConnectionSlot {
         });
     }
 
-    /// Marks the connection as busy with a frame. `unanswered` is its interface, if it asks for no reply.
+    /// Marks the connection as busy with a frame of `bytes` bytes. `unanswered` is the frame's interface if the frame
+    /// asks for no reply, and otherwise `None`.
     pub(in crate::inbound) fn handles(&self, unanswered: Option<&str>, bytes: usize) {
         self.change(|member| {
             member.idle_since = None;
@@ -75,9 +82,13 @@ impl ConnectionSlot {
         });
     }
 
-    /// Waits for the earlier connections, newest first.
+    /// Waits for the earlier connections from the same host to end, newest first, so that a message for `interface`
+    /// cannot overtake their messages.
+    ///
+    /// An earlier connection is not waited for if it asks for replies, stays open and idle, keeps delivering more than
+    /// buffers could hold, or is stuck on another interface.
     pub(in crate::inbound) async fn follow_earlier(&self, interface: &str) {
-        // Lets their tasks see what had arrived before this frame.
+        // Let the tasks of the earlier connections read the bytes that arrived before this frame.
         tokio::task::yield_now().await;
         let mut before = self.0.number;
         let mut idle_looks = 0;
@@ -112,7 +123,7 @@ impl ConnectionSlot {
                 }
                 member.leave.clone()
             };
-            // Either way it looks again.
+            // Check again when the earlier connection ends or the poll interval passes, whichever comes first.
             let _ = timeout(LOOK_EVERY, ended.cancelled()).await;
         }
     }
