@@ -1,12 +1,12 @@
-//! A simulated laboratory: receives over MLLP, answers, and judges what reached it.
+//! A simulated laboratory: receives HL7 messages over MLLP, acknowledges them, and checks their order and completeness.
 //!
-//! It behaves as laboratory systems do: it files a message before it acknowledges it, discards a message whose MSH-10
-//! it has filed already (and acknowledges it again), and knows nothing of Ordo. That makes its [`LabSummary`] a witness
-//! from outside. It can be taken [down](Lab::down) and [up](Lab::up) on the same port, and made to answer anything at
-//! all ([`LabAnswer`]).
+//! Like a real laboratory system, it files (stores) a message before acknowledging it. A message whose MSH-10 is
+//! already filed is discarded and acknowledged again. The laboratory knows nothing of Ordo, so its [`LabSummary`] is
+//! independent evidence. Tests can take it [down](Lab::down) and [up](Lab::up) on the same port, and script any reply
+//! ([`LabAnswer`]).
 //!
-//! It keeps the control id of every message it filed, and every message if so configured, for as long as it lives: it is
-//! made for demonstrations and tests, not for service.
+//! Memory use is unbounded: the control id of every filed message is kept, and optionally every message. The laboratory
+//! is meant for demos and tests, not for production.
 
 mod records;
 
@@ -40,18 +40,19 @@ use self::records::Records;
 /// Configuration of a laboratory.
 #[derive(Debug, Clone)]
 pub struct LabConfig {
-    /// Address to listen on; port 0 takes a free one.
+    /// Address to listen on. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Interface under which everything it receives is recorded. `None` uses the prefix of MSH-10: `RAD-000017` belongs
-    /// to `RAD`, and an id without a number to [`UNNUMBERED`].
+    /// Interface name under which all received messages are recorded. With `None`, the name is the prefix of MSH-10:
+    /// `RAD-000017` belongs to `RAD`, and an id without a number to [`UNNUMBERED`].
     pub interface: Option<String>,
-    /// Largest payload taken, in bytes.
+    /// Maximum accepted payload size, in bytes.
     pub payload_bytes_max: usize,
-    /// Discards a message whose MSH-10 was filed before. Turned off, it shows what deduplication is good for.
+    /// Whether to discard a message whose MSH-10 was filed before. Turn this off to show what happens without
+    /// deduplication.
     pub discard_repeats: bool,
-    /// Keeps every received message for [`Lab::messages`].
+    /// Whether to keep every received message for [`Lab::messages`].
     pub keep_messages: bool,
-    /// Accepts connections with TLS.
+    /// TLS settings of the listener; `None` for plain TCP.
     pub tls: Option<Settings>,
 }
 
@@ -68,34 +69,35 @@ impl Default for LabConfig {
     }
 }
 
-/// A laboratory's treatment of one message.
+/// How the laboratory handles one message: whether it files (stores) the message, and how it replies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LabAnswer {
-    /// Files it and accepts it (AA or CA, as MSH-15 asks).
+    /// Files the message and replies with an accept (AA or CA, as MSH-15 requests).
     Accept,
-    /// Does not file it and answers AE or CE with this text.
+    /// Replies with an error (AE or CE) and this text, without filing the message.
     Error(String),
-    /// Does not file it and answers AR or CR with this text.
+    /// Replies with a rejection (AR or CR) and this text, without filing the message.
     Reject(String),
-    /// Neither files nor answers it.
+    /// Neither files the message nor replies.
     Silence,
-    /// Files it and does not answer.
+    /// Files the message but does not reply.
     FileSilently,
-    /// Files it and closes the connection without an answer: the acknowledgement was lost.
+    /// Files the message and closes the connection without a reply, which simulates a lost acknowledgment.
     FileAndClose,
-    /// Does not file it and accepts a control id that was never sent.
+    /// Replies with an accept for a control id that was never sent, without filing the message.
     Mismatch,
-    /// Neither files nor answers it, and closes the connection.
+    /// Closes the connection without filing the message or replying.
     Drop,
-    /// Files it, accepts it, and closes the connection.
+    /// Files the message, replies with an accept, and closes the connection.
     AcceptAndClose,
-    /// Files it and accepts it twice.
+    /// Files the message and sends the accept twice.
     AcceptTwice,
-    /// Files it and accepts it after this delay. The connection takes nothing else meanwhile.
+    /// Files the message and replies with an accept after this delay. Nothing else is read from the connection
+    /// meanwhile.
     AcceptLate(Duration),
-    /// Files it, answers CA and then this code on behalf of its application.
+    /// Files the message, replies with a commit (CA), and then sends an application reply with this code.
     CommitThen(AckCode),
-    /// Files it and sends these bytes as they are, unframed. See [`reply`].
+    /// Files the message and sends these raw bytes, without MLLP framing. See [`reply`].
     Bytes(Bytes),
 }
 
@@ -108,16 +110,17 @@ impl LabAnswer {
     }
 }
 
-/// Builds a reply of the kind that many laboratories send whatever the message was: MSH and MSA with this code and this
-/// control id.
-// Not `AckCode`: the gateway's unit tests are a second build of that crate, whose types differ from the ones here.
+/// Builds a minimal acknowledgment like those of many laboratories: a fixed MSH segment that ignores the original
+/// message, and an MSA segment with `code` and `control_id`.
+// `code` is not an `AckCode`, because the gateway's unit tests are a second build of that crate, whose types differ
+// from the ones imported here.
 #[must_use]
 pub fn reply(code: impl Display, control_id: &[u8]) -> Bytes {
     let head = format!("MSH|^~\\&|LIS|LAB|HIS|WARD|20240101120001||ACK|ACK-1|P|2.3\rMSA|{code}|");
     [head.as_bytes(), control_id, b"\r"].concat().into()
 }
 
-/// One action in answer to a message.
+/// One step of the laboratory's reply to a message, carried out on the connection.
 enum Step {
     Frame(Bytes),
     Bytes(Bytes),
@@ -125,27 +128,28 @@ enum Step {
     Close,
 }
 
-/// A received message, as shown to the answer hook.
+/// A received message, as passed to the hook that `Lab::answer_with` installs.
 #[derive(Clone, Copy)]
 pub struct LabMessage<'a> {
-    /// Interface it is recorded under.
+    /// Interface name under which the laboratory records the message.
     pub interface: &'a str,
-    /// MSH-10.
+    /// The HL7 control id (MSH-10).
     pub control_id: &'a str,
-    /// Number of earlier messages with this control id.
+    /// Number of messages with the same control id that arrived earlier.
     pub earlier: u64,
-    /// The message.
+    /// The raw HL7 message.
     pub payload: &'a [u8],
 }
 
 type AnswerHook = Arc<dyn Fn(&LabMessage<'_>) -> LabAnswer + Send + Sync>;
 
-/// A running laboratory. Dropping it closes it.
+/// A simulated laboratory that listens for MLLP connections. Dropping it closes the listener and all connections.
 pub struct Lab {
     shared: Arc<Shared>,
     address: SocketAddr,
     running: Option<Running>,
-    /// Keeps the port while it is down. Only Linux lets the listener share it.
+    /// A bound socket that reserves the port while the laboratory is down. `None` except on Linux, because other
+    /// systems do not let the listener share the port with this socket.
     _reservation: Option<TcpSocket>,
 }
 
@@ -170,10 +174,10 @@ impl Drop for Running {
 }
 
 impl Lab {
-    /// Starts a laboratory that accepts everything.
+    /// Starts a laboratory that accepts every message.
     ///
     /// # Errors
-    /// If it can't listen on the address, or can't use the TLS files.
+    /// If the address can't be bound, or the TLS files are unusable.
     pub async fn start(config: LabConfig) -> io::Result<Self> {
         let reservation = reserve(config.listen)?;
         let address = reservation.local_addr()?;
@@ -197,20 +201,20 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Listening address, or the last one if it is down.
+    /// Returns the listening address, which stays the same while the laboratory is down.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Returns true if it is listening.
+    /// Returns true if the laboratory is listening.
     pub fn is_up(&self) -> bool {
         self.running.is_some()
     }
 
-    /// Opens it again on the same port. Does nothing if it is up.
+    /// Starts listening again on the same port. Does nothing if the laboratory is already up.
     ///
     /// # Errors
-    /// If it can't listen on the address.
+    /// If the address can't be bound.
     pub async fn up(&mut self) -> io::Result<()> {
         if self.running.is_some() {
             return Ok(());
@@ -240,7 +244,7 @@ impl Lab {
         }
     }
 
-    /// Calls `hook` from now on to decide how to treat a message.
+    /// Installs `hook`, which decides from now on how each message is handled.
     pub fn answer_with(&self, hook: impl Fn(&LabMessage<'_>) -> LabAnswer + Send + Sync + 'static) {
         *self
             .shared
@@ -249,28 +253,29 @@ impl Lab {
             .expect("no hook is called under this lock") = Arc::new(hook);
     }
 
-    /// Summary of everything received so far.
+    /// Returns a summary of everything received so far.
     pub fn summary(&self) -> LabSummary {
         self.shared.records().summary()
     }
 
-    /// Control ids filed for an interface, in the order of filing.
+    /// Returns the control ids filed for an interface, in filing order.
     pub fn filed(&self, interface: &str) -> Vec<String> {
         self.shared.records().filed(interface)
     }
 
-    /// Every message received for an interface, repeats included, in order; none unless [`LabConfig::keep_messages`].
+    /// Returns every message received for an interface in arrival order, including duplicates. Empty unless
+    /// [`LabConfig::keep_messages`] is set.
     pub fn messages(&self, interface: &str) -> Vec<Bytes> {
         self.shared.records().messages(interface)
     }
 
-    /// Compares the messages filed for an interface with those it should have got: the control ids sent and not
-    /// skipped, in order. Without that list nothing can be called lost.
+    /// Compares the messages filed for an interface with `expected`, the control ids that were sent and not skipped, in
+    /// order. Only this comparison can detect lost messages.
     pub fn judge(&self, interface: &str, expected: &[String]) -> LabJudgement {
         self.shared.records().judge(interface, expected)
     }
 
-    /// Waits until the summary satisfies `condition`, but no longer than `limit`; returns true if it does.
+    /// Waits up to `limit` for the summary to satisfy `condition`, and returns whether it did.
     pub async fn wait_until(
         &self,
         limit: Duration,
@@ -288,7 +293,7 @@ impl Lab {
                 }
             }
         };
-        // A last check, in case time and not a message made the condition true.
+        // Check once more after a timeout, because the condition may depend on elapsed time and not only on messages.
         tokio::time::timeout(limit, met).await.is_ok() || condition(&self.summary())
     }
 }
@@ -312,7 +317,7 @@ impl Shared {
         )
     }
 
-    /// Records a message and returns the steps to answer it.
+    /// Records a received message, and returns the steps of the reply.
     fn receive(&self, payload: &Bytes) -> Vec<Step> {
         let header = Msh::scan(payload).and_then(|msh| Ok((msh, msh.control_id()?)));
         let (msh, control_id) = match header {
@@ -383,9 +388,9 @@ impl Shared {
     }
 }
 
-/// Builds the acknowledgement with another MSA-2.
+/// Returns a copy of the acknowledgment in which the acknowledged control id (MSA-2) is wrong.
 fn with_other_control_id(ack: &Bytes) -> Bytes {
-    // MSA is the last segment of an accept: CR, `MSA|AA|`, then the control id.
+    // MSA is the last segment of an accept. The control id starts 8 bytes in, after CR and `MSA|AA|`.
     let msa = ack
         .windows(4)
         .rposition(|bytes| bytes == b"\rMSA")
@@ -421,12 +426,14 @@ async fn accept(
             }
             Err(error) => {
                 tracing::warn!(%error, "the simulated laboratory could not accept a connection");
-                // Most likely out of file descriptors: they become free as connections end, not by retrying at once.
+                // The likely cause is a lack of file descriptors. They are freed only as connections end, so back off
+                // before retrying.
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
     }
-    // Closing is not enough: a child that another thread is starting has a copy, which would listen until its `exec`.
+    // Closing the socket is not enough: a child process that another thread is spawning holds a copy of the descriptor,
+    // which would keep listening until the child's `exec`.
     let _ = SockRef::from(&listener).shutdown(Shutdown::Both);
 }
 

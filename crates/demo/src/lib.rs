@@ -1,7 +1,7 @@
-//! `ordo demo`: two complete programs on three real node processes, of which the leader is killed.
+//! `ordo demo`: two complete example applications. Each runs on three real node processes and kills the leader.
 //!
-//! Tests use three of their parts as well: [`orders`] generates fictional HL7 orders, [`stages`] has the example stages
-//! that `ordo work` runs without `--exec`, and [`lab`] is a simulated receiver that checks what reached it.
+//! Tests also use three modules of this crate: [`orders`] generates fictional HL7 orders, [`stages`] has the example
+//! stages that `ordo work` runs without `--exec`, and [`lab`] is a simulated receiver that checks the messages it gets.
 
 mod hl7;
 pub mod lab;
@@ -35,8 +35,8 @@ enum Story {
     Shipping(shipping::Args),
 }
 
-/// Runs a demonstration. The exit status is 0 only if its own check found everything as it has to be.
-#[inline(never)] // and boxed, so that it is compiled here: see the release profile in Cargo.toml
+/// Runs the selected demo. The exit status is 0 only if the demo's final check passes.
+#[inline(never)] // with the boxing, keeps the code in this crate: see the release profile in Cargo.toml
 pub fn run(global: &Global, args: Args) -> LocalBoxFuture<'_, Result<ExitCode>> {
     match args.story {
         None => Box::pin(hl7::run(global, args.hl7)),

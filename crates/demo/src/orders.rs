@@ -1,8 +1,8 @@
-//! Invented laboratory and radiology orders, for demonstrations, tests and measurements.
+//! Generates fictional laboratory and radiology orders for demos, tests and benchmarks.
 //!
-//! `ORM^O01` and `OML^O21` in turn, and `ADT^A01` where one is asked for, with patients that never existed. MSH-10 is
-//! numbered per generator (`RAD-000017`), so that the receiver can check order and completeness. The same prefix, seed
-//! and start time give the same bytes.
+//! Orders alternate between `ORM^O01` and `OML^O21`; an `ADT^A01` admission is generated on request. Each generator
+//! numbers its control ids (MSH-10, such as `RAD-000017`), so that a receiver can check order and completeness. The
+//! output is deterministic: the same prefix, seed and start time give the same bytes.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-/// 2026-01-05 08:00:00 UTC, the default time of the first order.
+/// 2026-01-05 08:00:00 UTC, the default base time of the orders' timestamps.
 const START_UNIX_MS: i64 = 1_767_600_000_000;
 
 const FAMILY_NAMES: [&str; 16] = [
@@ -58,10 +58,10 @@ const DOCTORS: [&str; 4] = [
     "1004^Wick^Tobias",
 ];
 
-/// Facility that sends unless others are named.
+/// The default sending facility (MSH-4).
 const FACILITY: &str = "SAMPLEWICK GENERAL";
 
-/// Services that can be ordered: universal service id (OBR-4) and diagnostic service section (OBR-24).
+/// The services that can be ordered, as (universal service id for OBR-4, diagnostic service section for OBR-24).
 const SERVICES: [(&str, &str); 8] = [
     ("24323-8^Comprehensive metabolic panel^LN", "CH"),
     ("2345-7^Glucose^LN", "CH"),
@@ -73,29 +73,29 @@ const SERVICES: [(&str, &str); 8] = [
     ("54089-8^Newborn screening panel^LN", ""),
 ];
 
-/// The kinds of message generated.
+/// The HL7 message types that the generator produces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OrderKind {
-    /// `ORM^O01`, version 2.3, original acknowledgement mode.
+    /// A general order: `ORM^O01`, HL7 version 2.3, in original acknowledgment mode.
     Orm,
-    /// `OML^O21`, version 2.5.1.
+    /// A laboratory order: `OML^O21`, HL7 version 2.5.1.
     Oml,
-    /// `ADT^A01`, version 2.3: the patient is admitted, and nothing is ordered.
+    /// A patient admission, which orders nothing: `ADT^A01`, HL7 version 2.3.
     Adt,
 }
 
-/// One generated order, or admission.
+/// One generated HL7 order or admission.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Order {
-    /// Its number, from 1.
+    /// The message's position in the generator's output, starting at 1.
     pub number: u64,
-    /// MSH-10, for example `RAD-000017`.
+    /// The HL7 control id (MSH-10), for example `RAD-000017`.
     pub control_id: String,
-    /// Its kind.
+    /// The HL7 message type.
     pub kind: OrderKind,
-    /// PID-3 was left out, so that `validate` rejects the order.
+    /// True if the patient id (PID-3) was left out, so that the stage `validate` rejects the order.
     pub broken: bool,
-    /// The message.
+    /// The raw HL7 message.
     pub payload: Bytes,
 }
 
@@ -110,7 +110,7 @@ impl fmt::Debug for Order {
     }
 }
 
-/// Generates orders without end; see the [module](self).
+/// An endless, deterministic source of fictional HL7 orders; see the [module](self).
 pub struct OrderGenerator {
     prefix: String,
     rng: StdRng,
@@ -122,7 +122,7 @@ pub struct OrderGenerator {
 }
 
 impl OrderGenerator {
-    /// Creates a generator of orders whose control ids begin with `prefix`, invented from `seed`.
+    /// Creates a generator whose control ids begin with `prefix`, and whose random data derives from `seed`.
     pub fn new(prefix: impl Into<String>, seed: u64) -> Self {
         Self {
             prefix: prefix.into(),
@@ -135,19 +135,19 @@ impl OrderGenerator {
         }
     }
 
-    /// Leaves PID-3 out of every `n`th order; 0 leaves it out of none.
+    /// Makes every `n`th order invalid by omitting the patient id (PID-3). With 0, all orders are valid.
     pub fn broken_every(mut self, n: u64) -> Self {
         self.broken_every = Some(n).filter(|n| *n > 0);
         self
     }
 
-    /// Sets the two facilities that send (MSH-4). Each patient is in one of them.
+    /// Sets the two sending facilities (MSH-4). Each patient always belongs to the same facility.
     pub fn facilities(mut self, facilities: [&'static str; 2]) -> Self {
         self.facilities = facilities;
         self
     }
 
-    /// Sets the time at which the first order is written; each further one is a second later.
+    /// Sets the base time of the orders' timestamps. Order number N is stamped N seconds after `start`.
     pub fn starting(mut self, start: Hl7Time) -> Self {
         self.start = start;
         self
@@ -159,7 +159,7 @@ impl OrderGenerator {
         self
     }
 
-    /// Control id of order `number` with that prefix.
+    /// Returns the control id that a generator with `prefix` gives to order `number`.
     pub fn control_id(prefix: &str, number: u64) -> String {
         format!("{prefix}-{number:06}")
     }
@@ -180,7 +180,7 @@ impl OrderGenerator {
         self.generate(kind, patient)
     }
 
-    /// Generates an admission in place of the next order, and numbers it like one.
+    /// Generates a patient admission, which takes the next number in the sequence of control ids.
     pub fn next_admission(&mut self) -> Order {
         let patient = self.any_patient();
         self.generate(OrderKind::Adt, patient)
@@ -244,7 +244,7 @@ impl OrderGenerator {
         )
     }
 
-    /// Describes a patient, without PID-3 for no identifier.
+    /// Generates the PID and PV1 segments of a random patient. PID-3 is empty if `identifier` is `None`.
     fn patient(&mut self, identifier: Option<u32>) -> [String; 2] {
         let rng = &mut self.rng;
         let identifier = identifier

@@ -1,33 +1,33 @@
-//! Output of the demonstration while it runs.
+//! Terminal output of a running demo.
 
 use std::io::{IsTerminal, Write};
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Prints lines with the time since the start, in colour on a terminal.
+/// Prints the demo's progress lines, each with the time since the start. Uses color if stdout is a terminal.
 pub struct Screen {
     start: Instant,
     colour: bool,
-    /// Print only the final report.
+    /// True to suppress all progress output, so that only the final report is printed.
     silent: bool,
-    /// Show a bar in place of a line for each delivery.
+    /// True to show a progress bar instead of a line for each message.
     quiet: bool,
-    /// Width of the column of control ids.
+    /// Width of the control id column, in characters.
     control_id_width: usize,
     bar: ProgressBar,
 }
 
-/// Tone of a line.
+/// The kind of result that a line reports, which selects its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
-    /// Success.
+    /// A success, in green.
     Good,
-    /// Waiting.
+    /// Routine progress or waiting, dimmed.
     Faint,
-    /// Skipped on purpose.
+    /// A deliberate skip or refusal, in yellow.
     Notable,
-    /// Failure.
+    /// A failure, in bold red.
     Bad,
 }
 
@@ -65,14 +65,14 @@ impl Screen {
         }
     }
 
-    /// Prints an event between the deliveries.
+    /// Prints a line of commentary, such as an injected fault, between the message lines.
     pub fn note(&self, text: &str) {
         if !self.silent {
             self.print(&format!("{}  ── {text}", self.clock()));
         }
     }
 
-    /// Prints the result of a message.
+    /// Prints the status line of a message, unless the screen is silent or quiet.
     pub fn message(&self, line: &Line<'_>) {
         if self.silent || self.quiet {
             return;
@@ -101,7 +101,7 @@ impl Screen {
         self.bar.set_position(done);
     }
 
-    /// Removes the bar.
+    /// Removes the progress bar.
     pub fn finish(&self) {
         self.bar.finish_and_clear();
     }
@@ -120,26 +120,27 @@ impl Screen {
 
     fn print(&self, text: &str) {
         self.bar.suspend(|| {
-            // If nobody reads the output any more, the demonstration still finishes, and reports by its exit status.
+            // Ignore write errors: if stdout is closed, the demo still finishes and reports its result in the exit
+            // status.
             let _ = writeln!(std::io::stdout().lock(), "{text}");
         });
     }
 }
 
-/// The line of one message.
+/// The columns of the status line that the demo prints for one message.
 pub struct Line<'a> {
     /// Name of the interface.
     pub interface: &'a str,
-    /// Its sequence, if it has one.
+    /// The message's sequence; `None` if it has none, as when it was refused.
     pub sequence: Option<u64>,
-    /// MSH-9.
+    /// The HL7 message type (MSH-9).
     pub message_type: &'a str,
-    /// MSH-10.
+    /// The HL7 control id (MSH-10). The shipping demo shows the customer's name here.
     pub control_id: &'a str,
-    /// Result in a word.
+    /// The message's status in one word, such as `DELIVERED`.
     pub word: &'a str,
-    /// Tone of the result.
+    /// Selects the color of `word`.
     pub tone: Tone,
-    /// Details.
+    /// Details that follow the status word.
     pub text: &'a str,
 }

@@ -1,29 +1,29 @@
-//! The three demonstration stages: validate, enrich, route.
+//! The three example stages: validate, enrich and route.
 //!
-//! Each is a pure function of the message, as a stage should be that may run twice: no clock, no randomness, no
-//! lookups. They never serialize a message again:
+//! A stage may run twice, so each of these is a pure function of the message: it uses no clock, randomness or lookups.
+//! None of them re-serializes the message, so the original bytes are preserved.
 //!
 //! | stage | does |
 //! | --- | --- |
-//! | `validate` | rejects what no laboratory could work with, naming segment and field; filters acknowledgements that strayed into the interface; sets `message_type` and `control_id` |
+//! | `validate` | rejects a message that no laboratory could process, naming the segment and field; filters stray HL7 acknowledgments; sets the headers `message_type` and `control_id` |
 //! | `enrich` | appends one `ZOR` segment, see [`enrich`] |
-//! | `route` | sets `lab` and `priority` |
+//! | `route` | sets the headers `lab` and `priority` |
 //!
-//! Orders (`ORM`, `OML`, `OMG`, `OMI`, `OMP`) need a patient and an order; any other message needs a readable header
-//! and, where it has a PID segment, an identifier in it.
+//! An order (`ORM`, `OML`, `OMG`, `OMI`, `OMP`) is valid only if it names a patient and orders something. Any other
+//! message needs a readable header and, if it has a PID segment, a patient identifier.
 
 use bytes::Bytes;
 use ordo_client::Outcome;
 use ordo_hl7::message::{Message, Segment};
 use ordo_hl7::msh::{MshError, is_blank, printable};
 
-/// The names of the demonstration stages, in the order an interface should have them.
+/// The names of the example stages, in the order in which an interface should run them.
 pub const DEMO_STAGES: [&str; 3] = ["validate", "enrich", "route"];
 
-/// A stage: a pure function of the message.
+/// An example stage: a pure function from the payload to the stage's result.
 pub type StageFn = fn(&[u8]) -> StageResult;
 
-/// The demonstration stage of that name.
+/// Returns the example stage with this name, if there is one.
 pub fn demo_stage(name: &str) -> Option<StageFn> {
     match name {
         "validate" => Some(validate),
@@ -33,24 +33,24 @@ pub fn demo_stage(name: &str) -> Option<StageFn> {
     }
 }
 
-/// Result of a stage.
+/// The result of running an example stage on a message.
 #[derive(Clone, PartialEq, Eq)]
 pub enum StageResult {
-    /// Done.
+    /// The stage succeeded.
     Complete {
-        /// The changed message, `None` where it stays as it is.
+        /// The new payload; `None` if the payload is unchanged.
         payload: Option<Bytes>,
-        /// Headers to set.
+        /// Headers to set on the message, as (name, value).
         headers: Vec<(String, String)>,
     },
-    /// The message can't be processed; an operator must look at it.
+    /// The message can't be processed and needs an operator's attention.
     Reject {
-        /// The fault, naming the field and containing no content.
+        /// Why the message is rejected. Names the field, but never quotes message content.
         reason: String,
     },
-    /// The message is in order, but not wanted downstream.
+    /// The message is valid, but must not be delivered.
     Filter {
-        /// Reason for filtering it.
+        /// Why the message is filtered.
         reason: String,
     },
 }
@@ -81,36 +81,36 @@ impl std::fmt::Debug for StageResult {
 /// Reasons why `validate` rejects a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// The header is at fault.
+    /// The message header (MSH segment) is invalid.
     #[error(transparent)]
     Header(#[from] MshError),
-    /// MSH-9 is missing.
+    /// The message type (MSH-9) is missing.
     #[error("MSH-9 message type is missing")]
     MessageTypeMissing,
-    /// MSH-12 is missing.
+    /// The HL7 version (MSH-12) is missing.
     #[error("MSH-12 version id is missing")]
     VersionMissing,
-    /// An order without PID.
+    /// The order has no patient (PID) segment.
     #[error("PID segment is missing: the order names no patient")]
     PatientMissing,
-    /// A PID that identifies nobody.
+    /// The PID segment has no patient identifier (PID-3).
     #[error("PID-3 patient identifier is missing")]
     PatientIdentifierMissing,
-    /// An order without ORC.
+    /// The order has no common order (ORC) segment.
     #[error("ORC common order segment is missing")]
     CommonOrderMissing,
-    /// An ORC without order control.
+    /// An ORC segment has no order control code (ORC-1).
     #[error("ORC-1 order control is missing in ORC segment {ordinal}")]
     OrderControlMissing {
-        /// Position of the ORC among the message's ORC segments, from 1.
+        /// Which of the message's ORC segments is at fault, starting at 1.
         ordinal: usize,
     },
-    /// An order without OBR.
+    /// The order has no observation request (OBR) segment.
     #[error("OBR observation request segment is missing: nothing is ordered")]
     ObservationRequestMissing,
 }
 
-/// Checks that a laboratory could work with the message.
+/// The stage `validate`: rejects a message that a laboratory could not process, and filters HL7 acknowledgments.
 pub fn validate(message: &[u8]) -> StageResult {
     let message = match Message::read(message) {
         Ok(message) => message,
@@ -176,7 +176,7 @@ fn check<'a>(message: &Message<'a>) -> Result<&'a [u8], Fault> {
     Ok(control_id)
 }
 
-/// Returns true if any repetition of PID-3 has a first component.
+/// Returns true if any repetition of the patient identifier field (PID-3) has a non-blank first component.
 fn has_identifier(pid: Segment<'_>) -> bool {
     pid.field(3)
         .repetitions()
@@ -192,10 +192,9 @@ fn has_identifier(pid: Segment<'_>) -> bool {
 /// | ZOR-3 | `STAT`, `URGENT` or `ROUTINE`: the most urgent of TQ1-9, ORC-7.6, OBR-5 and OBR-27.6 |
 /// | ZOR-4 | the laboratory, as the header `lab` of [`route`] |
 ///
-/// Every byte of the message stays where it was: the result is the message, a segment end if its last segment had none,
-/// the new segment with the message's own field separator, and a segment end if its last segment had one, of the kind
-/// that ends MSH. A message that has a ZOR segment stays as it is, so that running the stage twice changes nothing
-/// more.
+/// The original bytes are preserved. The new segment uses the message's field separator, and the segment terminator
+/// that ends MSH. The result ends with a terminator only if the original did. A message that already has a ZOR segment
+/// is left unchanged, which makes the stage idempotent.
 pub fn enrich(message: &[u8]) -> StageResult {
     let view = match Message::read(message) {
         Ok(view) => view,
@@ -237,7 +236,8 @@ pub fn enrich(message: &[u8]) -> StageResult {
     }
 }
 
-/// Sets the headers `lab` (the order's destination) and `priority` (`stat`, `urgent`, `routine`), changing no byte.
+/// The stage `route`: sets the headers `lab` (the laboratory for the order) and `priority` (`stat`, `urgent` or
+/// `routine`). The payload is unchanged.
 pub fn route(message: &[u8]) -> StageResult {
     match Message::read(message) {
         Ok(view) => StageResult::unchanged(vec![
@@ -253,7 +253,7 @@ pub fn route(message: &[u8]) -> StageResult {
     }
 }
 
-/// Urgency of an order; the greatest counts.
+/// Urgency of an order, in ascending order. If several fields of a message give a priority, the highest applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
     Routine,
@@ -276,7 +276,8 @@ impl Priority {
             .unwrap_or(Self::Routine)
     }
 
-    /// HL7 table 0027: S stat, A as soon as possible, T timing critical, P preoperative; all else can wait.
+    /// Maps a priority code of HL7 table 0027: S is stat; A (as soon as possible), T (timing critical) and P
+    /// (preoperative) are urgent; any other code is routine.
     fn of_code(code: &[u8]) -> Self {
         match code {
             b"S" | b"STAT" => Self::Stat,
@@ -302,8 +303,8 @@ impl Priority {
     }
 }
 
-/// Finds the laboratory by the first OBR that tells: by its diagnostic service section in OBR-24 (HL7 table 0074), else
-/// newborn screening by its LOINC panel code in OBR-4, else `general`.
+/// Chooses the laboratory from the first OBR segment that has a known diagnostic service section (OBR-24, HL7
+/// table 0074) or the LOINC code of the newborn screening panel (OBR-4). Returns `general` if no segment has either.
 fn laboratory(message: &Message<'_>) -> &'static str {
     let of_request = |obr: Segment<'_>| match obr.field(24).raw() {
         b"RAD" | b"CT" | b"NMR" | b"RUS" => Some("radiology"),
@@ -321,7 +322,7 @@ fn laboratory(message: &Message<'_>) -> &'static str {
         .unwrap_or("general")
 }
 
-/// Converts a stage's result to a report.
+/// Converts an example stage's result to the outcome that a worker reports.
 pub fn outcome_of(result: StageResult) -> Outcome {
     match result {
         StageResult::Complete { payload, headers } => {

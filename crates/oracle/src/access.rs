@@ -1,6 +1,8 @@
-//! The history of some tokens and of the requests made with them, and its checks.
+//! Checks access control (guarantees 17 to 19) against a history of token changes and of requests made with those
+//! tokens.
 //!
-//! Times count from the start of the run. A change without an acknowledgment may take effect at any later time, or never.
+//! Times are measured from the start of the run. A change that was not acknowledged may take effect at any later time,
+//! or never.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,45 +10,47 @@ use std::time::Duration;
 
 use crate::history::AuditRow;
 
-/// Time after a revocation or an expiry for which a node may still serve.
+/// Grace period: how long a node may keep serving a token after the token or its role was revoked, or the token
+/// expired.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
-/// What was done to tokens, and with them.
+/// The changes that an admin made to tokens during a run, and the requests made with those tokens.
 #[derive(Clone, Debug, Default)]
 pub struct AccessHistory {
-    /// The identity that made the changes.
+    /// The identity of the admin who made the changes.
     pub admin: String,
-    /// By identity. Each gets only one grant, possibly several times.
+    /// The history of each token, keyed by identity. A token only ever has one role grant, which may be revoked and
+    /// granted again.
     pub tokens: BTreeMap<String, TokenHistory>,
-    /// The time in which some node's wall clock may be wrong.
+    /// The period during which some node's wall clock may be wrong, if any. Expiry times are not checked during it.
     pub skewed: Option<RangeInclusive<Duration>>,
 }
 
 /// The history of one token.
 #[derive(Clone, Debug, Default)]
 pub struct TokenHistory {
-    /// The time at which a correct clock shows its expiry.
+    /// When the token expires according to a correct clock, measured from the start of the run.
     pub expires: Duration,
-    /// Every attempt to change it.
+    /// Every attempt to create or revoke the token, or to grant or revoke its role.
     pub changes: Vec<Change>,
-    /// The requests made with it that were served or denied.
+    /// The requests made with the token that a node served or denied.
     pub probes: Vec<Probe>,
 }
 
-/// One attempt to change a token or its grant.
+/// One attempt to change a token or its role grant.
 #[derive(Clone, Copy, Debug)]
 pub struct Change {
-    /// What it asked for.
+    /// The requested change.
     pub kind: ChangeKind,
-    /// The time of the request.
+    /// When the request was sent.
     pub began: Duration,
-    /// The time of the acknowledgment; `None` if the outcome is unknown.
+    /// When the acknowledgment arrived; `None` if the outcome is unknown.
     pub acknowledged: Option<Duration>,
-    /// The acknowledgment says that something changed.
+    /// True if the acknowledgment says that the request changed something, and was not a no-op.
     pub changed: bool,
 }
 
-/// A kind of [`Change`].
+/// The operation that a [`Change`] requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     /// Creates the token.
@@ -55,41 +59,42 @@ pub enum ChangeKind {
     Grant,
     /// Revokes the role.
     RevokeRole,
-    /// Revokes the token, which is final.
+    /// Revokes the token permanently.
     RevokeToken,
 }
 
-/// A call, or a frame of a stream. The node decided about it between `began` and `ended`.
+/// One access decision by a node, on a call or a stream frame that used a token. The node decided at some time between
+/// `began` and `ended`.
 #[derive(Clone, Debug)]
 pub struct Probe {
-    /// The node's address.
+    /// Address of the node that decided.
     pub node: String,
-    /// The kind of request.
+    /// The kind of request, such as "list" or "ingest frame".
     pub what: &'static str,
-    /// It concerns only interfaces in the scope of the grant.
+    /// True if the request and its response concern only interfaces within the scope of the token's role grant.
     pub in_scope: bool,
-    /// The earliest time of the decision.
+    /// The earliest time at which the node can have decided.
     pub began: Duration,
-    /// The time of the answer.
+    /// When the response arrived.
     pub ended: Duration,
-    /// The decision.
+    /// Whether the node served or denied the request.
     pub answer: Answer,
 }
 
 /// A node's decision about a [`Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It was served.
+    /// The node served the request.
     Served,
-    /// The token is unknown or revoked, or lacks the role.
+    /// The node denied the request because the token is unknown or revoked, or lacks the role.
     Denied,
-    /// The token has expired.
+    /// The node denied the request because the token has expired.
     Expired,
 }
 
 impl AccessHistory {
-    /// Returns the name of the check and the evidence, for at most two violations per token. `audit` is the final audit
-    /// trail, if it was read.
+    /// Checks the history, and returns each violation as (name of the check, evidence). Reports at most two violations
+    /// per token. `audit` is the final audit trail; with `None`, audit rows are not checked.
     #[must_use]
     pub fn check(&self, audit: Option<&[AuditRow]>) -> Vec<(&'static str, String)> {
         let mut violations = Vec::new();
@@ -114,8 +119,10 @@ impl AccessHistory {
         violations
     }
 
-    /// Counts the acknowledged revocations during which, or within 5 s of which, a new leader came: of a token that was
-    /// served before, and denied after both.
+    /// Counts the revocations that raced with a leader change, as a measure of test coverage.
+    ///
+    /// An acknowledged revocation counts if a leader change came between the request and 5 s after the acknowledgment.
+    /// The token must also have been served before the revocation, and denied after both events.
     #[must_use]
     pub fn revocations_across(&self, leader_changes: &[Duration]) -> usize {
         let of_token = |token: &TokenHistory| {
@@ -161,7 +168,8 @@ impl AccessHistory {
         }
     }
 
-    /// Finds an action that has fewer rows than acknowledged changes.
+    /// Returns the name of an audit action, if any, that has fewer rows for this token than there were acknowledged
+    /// changes.
     fn missing_row(
         &self,
         identity: &str,
@@ -197,7 +205,8 @@ impl TokenHistory {
             .filter(move |change| change.kind == kind)
     }
 
-    /// Returns true if a grant may have been in effect, or was revoked no more than 5 s before.
+    /// Returns true if a node was allowed to serve the probe: a role grant may have been in effect, or was revoked at
+    /// most 5 s earlier.
     fn may_be_served(&self, probe: &Probe) -> bool {
         let is_overdue =
             |revocation: &Change| revocation.is_before(probe.began.saturating_sub(ENDS_WITHIN));
@@ -211,7 +220,8 @@ impl TokenHistory {
             })
     }
 
-    /// Returns true if a grant was acknowledged before the probe, and no revocation can have followed it.
+    /// Returns true if a node was required to serve the probe: a role grant was acknowledged before the probe began,
+    /// and no revocation can have taken effect between that grant and the end of the probe.
     fn must_be_served(&self, probe: &Probe) -> bool {
         let is_later = |revocation: &Change| probe.ended < revocation.began;
         self.all(ChangeKind::RevokeToken).all(is_later)
@@ -225,7 +235,7 @@ impl TokenHistory {
 }
 
 impl Change {
-    /// Returns true if it was acknowledged before `time`.
+    /// Returns true if the change was acknowledged before `time`.
     fn is_before(&self, time: Duration) -> bool {
         self.acknowledged.is_some_and(|at| at < time)
     }

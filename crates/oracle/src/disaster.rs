@@ -1,7 +1,9 @@
-//! A disaster drill: clients that outlive their cluster, an operator's procedure after the restore, and the check.
+//! A disaster drill: clients that keep running while their cluster is destroyed and restored, the operator's procedure
+//! after the restore, and a check of the result.
 //!
-//! The other checks of this crate assume that a sequence keeps its message, which a restore ends. A drill therefore has
-//! its own [`Event`]s and its own [`check`]. The caller destroys and restores the cluster, and tells the [`Drill`].
+//! The other checks of this crate assume that a sequence always refers to the same message, which is no longer true
+//! after a restore. A drill therefore has its own [`DrillEvent`]s and its own [`check`]. The caller destroys and
+//! restores the cluster, and reports those steps to the [`Drill`].
 
 mod check;
 mod error;
@@ -29,41 +31,42 @@ pub use error::DrillError;
 pub use event::{Event, InterfaceEvent};
 pub use loss::{InterfaceLoss, Loss, ProducerLoss};
 
-/// The stages of every interface.
+/// The stages of every drill interface.
 const STAGES: [&str; 2] = ["book", "label"];
-/// Pause before a call or a condition is tried again.
+/// Pause before a call is retried or a condition is polled again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The load of a drill.
+/// The workload and timeouts of a disaster drill.
 #[derive(Clone, Debug)]
 pub struct DrillPlan {
     /// Seed for all random choices.
     pub seed: u64,
-    /// Number of interfaces, named `drill/0` and so on. Each has one sender and one receiver. Four cover every kind:
-    /// with and without producer numbers, and with and without new messages that overtake the resent ones.
+    /// Number of interfaces, named `drill/0` and so on. Each has one sender and one receiver. Four interfaces cover all
+    /// sender variants: with and without producer sequences, and with and without new messages that overtake the resent
+    /// ones.
     pub interfaces: usize,
     /// Number of workers.
     pub workers: usize,
-    /// Size of a payload, at least that of its message id.
+    /// Payload size. A payload is never shorter than the message id that it contains.
     pub payload_bytes: usize,
-    /// Mean pause of a sender between two sends, and mean time for a stage.
+    /// Mean pause between two sends of a sender, and also the mean processing time of a stage.
     pub pace: Duration,
-    /// Time after which a step of the drill fails.
+    /// Timeout for each step of the drill.
     pub patience: Duration,
 }
 
-/// The highest sequence that each interface had accepted at one moment.
+/// A snapshot of the highest accepted sequence of each interface.
 #[derive(Clone, Debug)]
 pub struct Mark(Vec<(Name, u64)>);
 
-/// Running senders, workers and receivers. Dropping it stops them.
+/// A running disaster drill, with its senders, workers and receivers. Dropping the drill stops them.
 #[derive(Debug)]
 pub struct Drill {
     plan: DrillPlan,
     admin: Admin,
     journal: Journal,
     interfaces: Vec<Name>,
-    /// Each task returns its sender once `stop_sending` is canceled.
+    /// The sender tasks. Each returns its sender once `stop_sending` is cancelled.
     senders: JoinSet<Sender>,
     stop_sending: CancellationToken,
     _workers: Vec<Worker>,
@@ -73,10 +76,11 @@ pub struct Drill {
 }
 
 impl Drill {
-    /// Creates the interfaces and starts the load. `cluster` must also know the addresses of the restored cluster.
+    /// Creates the interfaces and starts the clients. `cluster` must also list the addresses that the restored cluster
+    /// will have.
     ///
     /// # Errors
-    /// The interfaces cannot be created, or the client library rejects the plan.
+    /// The interfaces cannot be created, or the client library rejects the plan's settings.
     pub async fn start(cluster: &Cluster, plan: DrillPlan) -> Result<Self, DrillError> {
         let journal = Journal::default();
         let work_held = watch::Sender::new(false);
@@ -88,7 +92,7 @@ impl Drill {
         let mut receivers = JoinSet::new();
         for (index, name) in interfaces.iter().enumerate() {
             retry(&plan, "creating an interface", || async {
-                // An earlier call may have succeeded without a response.
+                // Check for the interface first, because an earlier create call may have succeeded without a response.
                 match admin.get_interface(name).await {
                     Ok(interface) => Ok(interface),
                     Err(_) => admin.create_interface(name, config()).await,
@@ -119,10 +123,10 @@ impl Drill {
         Ok(drill)
     }
 
-    /// Waits until every receiver has stored `count` messages that are sent from now on.
+    /// Waits until every receiver has advanced `count` sequences beyond the last one accepted so far.
     ///
     /// # Errors
-    /// That takes too long.
+    /// The plan's timeout expires.
     pub async fn goes_on(&self, count: u64) -> Result<(), DrillError> {
         let wanted = self.mark().0;
         retry(&self.plan, "waiting for deliveries", || async {
@@ -136,7 +140,7 @@ impl Drill {
         .await
     }
 
-    /// Notes what has been accepted so far, for [`Drill::archived`].
+    /// Returns the highest accepted sequence of each interface, for a later call to [`Drill::archived`].
     #[must_use]
     pub fn mark(&self) -> Mark {
         let progress = self.journal.progress();
@@ -144,7 +148,7 @@ impl Drill {
         Mark(self.interfaces.iter().map(accepted).collect())
     }
 
-    /// Records that the next restore must have everything that was accepted before `mark`.
+    /// Records that everything in `mark` is archived, so the next restore must keep those messages.
     pub fn archived(&self, mark: Mark) {
         for (interface, sequence) in mark.0 {
             let event = InterfaceEvent::Archived { sequence };
@@ -152,11 +156,11 @@ impl Drill {
         }
     }
 
-    /// Makes the workers keep their reports back, and waits until they have had an effect for a new message of every
-    /// interface. It lasts until [`Drill::resume_work`] or [`Drill::release`].
+    /// Makes the workers withhold their reports, and waits until they have performed a side effect for a new message of
+    /// every interface. Reports stay withheld until [`Drill::resume_work`] or [`Drill::release`].
     ///
     /// # Errors
-    /// That takes too long.
+    /// The plan's timeout expires.
     pub async fn hold_work(&self) -> Result<(), DrillError> {
         self.work_held.send_replace(true);
         let before = self.journal.progress();
@@ -176,22 +180,21 @@ impl Drill {
         self.work_held.send_replace(false);
     }
 
-    /// Restarts every third receiver, which presents its stored position and gets a higher epoch.
+    /// Restarts every third receiver. Each of those presents its stored position and gets a higher epoch.
     pub fn restart_receivers(&self) {
         self.restarts.send_replace(());
     }
 
-    /// Records a restore or a recovery. Call it when nothing from the old nodes can reach a client any more, and before
-    /// the restored node starts. Then call [`Drill::release`].
+    /// Records a restore or a recovery. Call this once nothing from the old nodes can reach a client any more, and
+    /// before the restored node starts. Then call [`Drill::release`].
     pub fn restored(&self, loss: &Loss) {
         self.journal.restored(loss);
     }
 
-    /// Waits until every message that was sent has been acknowledged by its receiver, and returns the events for
-    /// [`check`].
+    /// Stops sending, waits until the receivers have acknowledged every message, and returns the events for [`check`].
     ///
     /// # Errors
-    /// That takes too long.
+    /// The plan's timeout expires.
     pub async fn finish(mut self) -> Result<Vec<Event>, DrillError> {
         self.resume_work();
         let senders = self.stop_senders().await?;
@@ -223,21 +226,22 @@ impl Drill {
         }
     }
 
-    /// Returns the senders once none of them has a message in flight.
+    /// Stops the sender tasks, and returns the senders once none has a message in flight.
     async fn stop_senders(&mut self) -> Result<Vec<Sender>, DrillError> {
         self.stop_sending.cancel();
         let stopping = std::mem::take(&mut self.senders).join_all();
         within(&self.plan, "stopping the senders", stopping).await
     }
 
-    /// Returns the senders once all that they have ever sent is accepted.
+    /// Lets each sender resend until all of its messages are accepted, and returns the senders.
     async fn catch_up(&self, senders: Vec<Sender>) -> Result<Vec<Sender>, DrillError> {
         let sending: JoinSet<_> = senders.into_iter().map(Sender::catch_up).collect();
         within(&self.plan, "resending", sending.join_all()).await
     }
 }
 
-/// No message may fail, however many workers and leaders are lost.
+/// Returns the configuration of a drill interface. `max_losses` is high so that no message fails when workers and
+/// leaders are lost.
 fn config() -> proto::InterfaceConfig {
     let stages = STAGES.map(|name| proto::StageConfig {
         name: name.to_owned(),
@@ -263,7 +267,7 @@ async fn within<T>(
     })
 }
 
-/// Repeats `attempt` until it succeeds.
+/// Retries `attempt` until it succeeds or the plan's timeout expires. `step` names the step in the error.
 async fn retry<T, E: ToString, F: Future<Output = Result<T, E>>>(
     plan: &DrillPlan,
     step: &'static str,

@@ -1,9 +1,9 @@
-//! A run as seen from outside, event by event.
+//! A history: the requests and observations of all actors in a run, in recording order.
 //!
-//! Calls come in pairs: the request is recorded before it is sent, the answer when it has arrived. A call without an
-//! answer, or with an unknown one, may have taken effect at any time since, or never. So the place of an event in the
-//! history only orders it this far: an answer was true when it was recorded, and a call had no effect before it was
-//! begun.
+//! A call has two events. The request is recorded before it is sent, and the response after it arrives. A call without
+//! a response, or with an unknown outcome, may have taken effect at any time after the request, or never. The order of
+//! events therefore proves only two things: what a response says had happened by the time it was recorded, and a call
+//! had no effect before its request was recorded.
 
 mod file;
 mod protocol;
@@ -19,344 +19,350 @@ use crate::name::{Digest, Name};
 pub use file::{FORMAT_VERSION, HistoryError};
 pub use questions::{Account, AuditHash, AuditRow, AuditTrail, WatchEvent, WatchKind};
 
-/// Events of one run, in the order of recording.
+/// The events of one run, in recording order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The events.
+    /// The events. Checks refer to an event by its index in this list.
     pub events: Vec<Event>,
 }
 
 /// A single request or observation of an actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Microseconds since the start of the run.
+    /// When the event was recorded, in microseconds since the start of the run.
     pub at_us: u64,
-    /// Actor that made it.
+    /// Name of the actor that recorded the event.
     pub actor: Name,
     /// The request or observation.
     #[serde(flatten)]
     pub body: EventBody,
 }
 
-/// Requests and observations of actors.
+/// The kinds of request and observation that actors record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum EventBody {
-    /// An interface exists with this configuration. Recorded by the actor that created it, once that was acknowledged
-    /// and before anybody uses it.
+    /// Declares an interface and its configuration. The creating actor records this after the creation is acknowledged,
+    /// and before any actor uses the interface.
     Interface(InterfaceShape),
 
-    /// The cluster is below the latest feature level, or has reached it. Without this event it is at the latest.
+    /// Says whether the cluster has reached the latest feature level. A history without this event is at the latest
+    /// level throughout.
     Level {
-        /// It has reached it.
+        /// True if the cluster is at the latest feature level from now on; false if it is below that level.
         is_latest: bool,
     },
 
-    /// A producer is about to hand over a message. Everything that the client library does to get an answer is part of
-    /// this one call.
+    /// A producer is about to send a message. Any retries and replays by the client library are part of this one call.
     Send {
-        /// Number of the call.
+        /// Unique call number, which the `Sent` event repeats.
         call: u64,
-        /// The interface.
+        /// The interface to which the message is sent.
         interface: Name,
-        /// Identity of the message on it.
+        /// The message id that the producer chose.
         message_id: Uuid,
         /// Digest of the payload.
         digest: Digest,
-        /// Place of the message in this producer's own order on this interface, ascending; `None` if no order is
-        /// promised (for a repeat, or a second producer of the same program).
+        /// The message's position in this producer's sending order on this interface. `None` if no order is guaranteed,
+        /// as for a repeat or for a second producer of the same program.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         order: Option<u64>,
-        /// The producer's own number for the message.
+        /// The producer name and producer sequence, if the producer numbers its messages.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         numbered: Option<Numbered>,
     },
-    /// Answer to a [`EventBody::Send`].
+    /// The response to an [`EventBody::Send`].
     Sent {
-        /// Number of the call.
+        /// Call number of the matching `Send` event.
         call: u64,
-        /// Result of the call.
+        /// Whether the message was accepted or refused, or the outcome is unknown.
         result: SendResult,
     },
 
-    /// A worker was handed a message for one stage.
+    /// A worker received an assignment.
     Assigned {
-        /// The interface.
+        /// The message's interface.
         interface: Name,
         /// Sequence of the message.
         sequence: u64,
-        /// Identity of the message.
+        /// The message id.
         message_id: Uuid,
-        /// Stage to work on.
+        /// The stage that the worker is to run.
         stage: Name,
-        /// Turn of the message.
+        /// The message's turn, as the assignment carries it.
         turn: u32,
         /// Number of failed attempts at this stage so far.
         attempts: u32,
         /// Digest of the payload in the assignment.
         digest: Digest,
     },
-    /// An actor got a message, or read one, with traits that most messages do not have.
+    /// An actor observed a message that has a key, is a copy or is a resend. Not recorded for other messages.
     Told {
-        /// The interface.
+        /// The message's interface.
         interface: Name,
         /// Sequence of the message.
         sequence: u64,
-        /// The traits.
+        /// The observed origin, key and resend source.
         traits: Traits,
     },
-    /// A worker was handed back what an earlier one had left when it deferred the message.
+    /// A worker received an assignment that carries the defer state of an earlier deferral.
     Resumed {
-        /// The interface.
+        /// The message's interface.
         interface: Name,
         /// Sequence of the message.
         sequence: u64,
-        /// Stage to work on.
+        /// The stage that the worker is to run.
         stage: Name,
         /// Number of deferrals in this stage so far.
         deferrals: u32,
-        /// Digest of the state left by the last one.
+        /// Digest of the defer state in the assignment.
         state: Digest,
     },
-    /// A worker is about to complete a stage, and to give the message another key by that.
+    /// A worker is about to report a completion that changes the message's key.
     Keyed {
-        /// The interface.
+        /// The message's interface.
         interface: Name,
         /// Sequence of the message.
         sequence: u64,
-        /// Digest of the key.
+        /// Digest of the new key.
         key: Digest,
     },
-    /// A producer is about to build an order from parts. It is no message before the producer has sent it.
+    /// A producer is about to build a multipart order. The order becomes a message only when the producer finishes it,
+    /// which is recorded as a `Send`.
     Order {
-        /// The interface.
+        /// The order's interface.
         interface: Name,
-        /// Identity of the message that it will be.
+        /// The order id, which becomes the message id.
         message_id: Uuid,
-        /// Digest of the payload that it will have: all items, each once, in their order.
+        /// Digest of the payload that the finished order must have: every item exactly once, in order.
         digest: Digest,
     },
-    /// A worker is about to report.
+    /// A worker is about to send a report.
     Report {
-        /// Number of the call.
+        /// Unique call number, which the `Reported` event repeats.
         call: u64,
-        /// The interface.
+        /// The message's interface.
         interface: Name,
         /// Sequence of the message.
         sequence: u64,
-        /// Stage of the assignment.
+        /// The stage that the report names.
         stage: Name,
-        /// Turn of the assignment.
+        /// The turn that the report names.
         turn: u32,
-        /// Result of the work.
+        /// The reported outcome.
         kind: ReportKind,
     },
-    /// Answer to a report, if the worker gets it: the client library only counts them for its user.
+    /// The cluster's response to a report. Only raw gRPC workers record this, because the client library exposes only
+    /// counts of these responses.
     Reported {
-        /// Number of the call.
+        /// Call number of the matching `Report` event.
         call: u64,
-        /// Result of the call.
+        /// Whether the report took effect.
         verdict: Verdict,
     },
 
     /// A consumer was notified that it holds the grant.
     Granted {
-        /// The interface.
+        /// The interface that the grant is for.
         interface: Name,
-        /// The destination.
+        /// The destination that the grant is for.
         destination: Name,
         /// Epoch of the grant.
         epoch: u64,
-        /// Checkpoint at the beginning of the grant.
+        /// The destination's checkpoint when the grant began.
         checkpoint: u64,
-        /// The consumer speaks the bare protocol, and so sees every delivery on the wire.
+        /// True if the consumer uses raw gRPC instead of the client library, and so sees every delivery on the wire.
         #[serde(default, skip_serializing_if = "is_false")]
         raw: bool,
     },
-    /// A consumer received one sequence.
+    /// A consumer received a delivery: a message or a skip marker.
     Delivered {
-        /// The interface.
+        /// The message's interface.
         interface: Name,
-        /// The destination.
+        /// The destination for which the consumer received the delivery.
         destination: Name,
-        /// Epoch of the grant.
+        /// Epoch of the grant under which the delivery was sent.
         epoch: u64,
-        /// The sequence.
+        /// The delivered sequence.
         sequence: u64,
-        /// Identity of the message, also for a skipped one.
+        /// The message id, which skip markers carry too.
         message_id: Uuid,
-        /// The message, or the marker in its place.
+        /// The message's payload digest, or the skip marker.
         content: Content,
-        /// Its repeats, if the consumer records them.
+        /// The delivery's `repeats` count; `None` if the consumer does not record it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         repeats: Option<u32>,
-        /// See [`EventBody::Granted`].
+        /// True if the consumer uses raw gRPC, as in [`EventBody::Granted`].
         #[serde(default, skip_serializing_if = "is_false")]
         raw: bool,
     },
-    /// A consumer is about to answer.
+    /// A consumer is about to answer a delivery.
     Answer {
-        /// Number of the call.
+        /// Unique call number, which the `Answered` event repeats.
         call: u64,
-        /// The interface.
+        /// The message's interface.
         interface: Name,
-        /// The destination.
+        /// The destination for which the consumer answers.
         destination: Name,
-        /// Epoch given with the answer.
+        /// The epoch that the answer names.
         epoch: u64,
-        /// Sequence that is answered; for an acknowledgement, the last one it covers.
+        /// The answered sequence. An acknowledgment also covers all earlier sequences.
         sequence: u64,
-        /// Kind of answer.
+        /// Whether the consumer acknowledges, retries, rejects or reports an outage.
         kind: AnswerKind,
     },
-    /// Result of an answer, if the consumer gets it: the client library does not pass it on.
+    /// The cluster's response to a consumer's answer. Only raw gRPC consumers record this, because the client library
+    /// does not expose it.
     Answered {
-        /// Number of the call.
+        /// Call number of the matching `Answer` event.
         call: u64,
-        /// Result of the call.
+        /// Whether the answer took effect.
         verdict: Verdict,
-        /// Checkpoint of the destination after the answer, if it was recorded.
+        /// The destination's checkpoint after the answer; `None` unless the answer took effect.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         checkpoint: Option<u64>,
     },
 
-    /// A consumer is about to report that its receiver has rejected a message after the delivery, or has done so.
+    /// A consumer reports a late rejection. Recorded once before the call, and again if the cluster confirms it.
     RejectedLate {
-        /// The interface.
+        /// The message's interface.
         interface: Name,
-        /// The destination.
+        /// The destination whose receiver rejected the message.
         destination: Name,
         /// Sequence of the message.
         sequence: u64,
-        /// The cluster has confirmed it.
+        /// False in the event before the call; true in the event after the cluster's confirmation.
         is_recorded: bool,
     },
 
-    /// An actor is about to read the state of an interface, linearizably.
+    /// An actor is about to make a linearizable read of an interface's state.
     Reading {
-        /// Number of the call.
+        /// Unique call number, which the `Read` event repeats.
         call: u64,
-        /// The interface.
+        /// The interface to read.
         interface: Name,
     },
-    /// Answer to a [`EventBody::Reading`].
+    /// The response to an [`EventBody::Reading`].
     Read {
-        /// Number of the call.
+        /// Call number of the matching `Reading` event.
         call: u64,
-        /// State of the interface at one moment between the two events.
+        /// The interface's state at some moment between the request and this response.
         #[serde(rename = "standing")]
         status: InterfaceStatus,
     },
 
-    /// An operator is about to decide about a dead letter, a message or a key.
+    /// An operator is about to act on a dead letter, a message or a key.
     Operate {
-        /// Number of the call.
+        /// Unique call number, which the `Operated` event repeats.
         call: u64,
-        /// The interface.
+        /// The interface on which the operator acts.
         interface: Name,
-        /// Sequence of the message; for several, the first of them.
+        /// Sequence of the message, or the first sequence of a resent range. 0 for other actions on several messages.
         sequence: u64,
-        /// Identity of the message; nil where the operator does not know it.
+        /// The message id; nil if the operator does not know it.
         message_id: Uuid,
-        /// Destination that rejected it, or that the action is about; `None` for one that failed in a stage.
+        /// The destination that rejected the message, or to which the action is limited. `None` for a failure in a
+        /// stage, or an action for all destinations.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         destination: Option<Name>,
         /// Requested action.
         action: OperatorAction,
     },
-    /// Answer to a [`EventBody::Operate`].
+    /// The response to an [`EventBody::Operate`].
     Operated {
-        /// Number of the call.
+        /// Call number of the matching `Operate` event.
         call: u64,
-        /// Result of the call.
+        /// The result of the operator's call.
         result: OperateResult,
     },
 
-    /// A watcher received what became of a message. It is stopped now and then, and goes on after its last cursor.
+    /// The watcher actor received a watch event. That actor disconnects now and then, and resumes after its last
+    /// cursor.
     Watched {
-        /// The interface.
+        /// The interface that the watch event concerns.
         interface: Name,
-        /// The event.
+        /// The watch event.
         event: WatchEvent,
     },
 
-    /// A fault was injected or healed. For people: no check reads it.
+    /// A fault was injected or healed. This only helps to diagnose failures; no check reads it.
     Fault {
         /// Description of the fault.
         text: String,
     },
-    /// An actor saw by itself that a guarantee was broken: a rogue's request was granted.
+    /// An actor detected a violation of a guarantee by itself, as when the cluster accepted a rogue actor's invalid
+    /// request.
     Unlawful {
-        /// The interface.
+        /// The interface on which the violation occurred.
         interface: Name,
-        /// Number of the guarantee.
+        /// Number of the violated guarantee.
         guarantee: u8,
-        /// The observation.
+        /// A description of what the actor observed.
         text: String,
     },
 
     /// Final state of an interface, after all faults were healed and all work was done.
     Final {
-        /// The interface.
+        /// The interface's name.
         interface: Name,
-        /// State of the interface.
+        /// The interface's state at the end of the run.
         #[serde(rename = "standing")]
         status: InterfaceStatus,
     },
-    /// Final state of a message.
+    /// The cluster's record of a message at the end of the run.
     FinalMessage {
-        /// The interface.
+        /// The message's interface.
         interface: Name,
         /// Sequence of the message.
         sequence: u64,
-        /// Identity of the message.
+        /// The message id.
         message_id: Uuid,
-        /// Status of the message.
+        /// The message's final status.
         status: MessageStatus,
-        /// Sequence of the dead letter that it redrives; 0 for none.
+        /// Sequence of the dead letter that this message redrives; 0 if it is not a redrive.
         redrive_of: u64,
         /// The cluster's history of the message, oldest event first.
         events: Vec<MessageEvent>,
     },
-    /// Final state of a dead letter.
+    /// A dead letter that exists at the end of the run.
     FinalDeadLetter {
-        /// The interface.
+        /// The dead letter's interface.
         interface: Name,
-        /// Sequence of the message.
+        /// Sequence of the failed message.
         sequence: u64,
-        /// Destination that rejected it; `None` for one that failed in a stage.
+        /// The destination that rejected the message; `None` if it failed in a stage.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         destination: Option<Name>,
-        /// Identity of the message.
+        /// Id of the failed message.
         message_id: Uuid,
-        /// Stage in which it failed; `None` if a destination rejected it.
+        /// The stage in which the message failed; `None` if a destination rejected it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         stage: Option<Name>,
         /// Cause of the failure.
         cause: DeadLetterCause,
         /// Digest of the stored payload.
         digest: Digest,
-        /// Sequence that redrives it; 0 for none.
+        /// Sequence of the dead letter's redrive in progress; 0 if there is none.
         redriven_as: u64,
     },
-    /// Everything that a watch from the beginning reported of an interface, once all was done.
+    /// All events of an interface, as reported by a watch from the beginning at the end of the run.
     FinalWatch {
-        /// The interface.
+        /// The interface that the watch events concern.
         interface: Name,
-        /// What it reported, in order.
+        /// The watch events, in the order received.
         events: Vec<WatchEvent>,
     },
-    /// What an interface accounts for, once all was done.
+    /// An interface's account at the end of the run: how many of its sequences ended in each way at each destination.
     FinalAccount {
-        /// The interface.
+        /// The interface's name.
         interface: Name,
-        /// First sequence of which it does not know what became.
+        /// The first sequence whose outcome the cluster could not account for, if any.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         missing: Option<u64>,
-        /// Its account for each destination.
+        /// The outcome counts, keyed by destination name.
         destinations: BTreeMap<Name, Account>,
     },
-    /// What operators did, to all interfaces and to the cluster.
+    /// The cluster's whole audit trail at the end of the run.
     FinalAudit(AuditTrail),
 }
 
@@ -365,187 +371,190 @@ pub enum EventBody {
 pub struct InterfaceShape {
     /// Name of the interface.
     pub name: Name,
-    /// Its stages, in order.
+    /// The interface's stages, in processing order.
     pub stages: Vec<StageShape>,
-    /// Its destinations.
+    /// The interface's destinations.
     pub destinations: Vec<DestinationShape>,
-    /// Number of finished messages kept for deduplication.
+    /// Number of finished messages whose ids are kept for deduplication.
     pub dedup_messages: u32,
-    /// Most unreleased sequences.
+    /// Maximum number of unreleased messages.
     pub window: u32,
-    /// What a failure in a stage does to the messages behind it.
+    /// How a failure in a stage affects later messages.
     #[serde(default)]
     pub failures: FailureShape,
 }
 
-/// What a failure in a stage does to the messages behind it.
+/// An interface's failure policy: how a failure in a stage affects later messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureShape {
-    /// Milliseconds for which they wait for an operator; `u64::MAX`: until an operator decides.
+    /// How long later messages are held for an operator's decision, in milliseconds. 0 means no hold, and `u64::MAX` a
+    /// hold without expiry.
     pub hold_ms: u64,
-    /// Where the message has a key only those of its key wait, until an operator decides.
+    /// True if the failure of a message with a key holds only later messages with that key, until an operator decides.
     pub hold_key: bool,
 }
 
-/// What there may be to tell of a message beside its contents.
+/// A message's origin, resend source and key, as an actor observed them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traits {
-    /// First sequence of the message and of everything made from it.
+    /// The message's first sequence, shared by all copies.
     pub origin: u64,
-    /// The delivered message that it sends once more; 0 for none.
+    /// Sequence of the delivered message that this message resends; 0 if it is not a resend.
     #[serde(default)]
     pub resend_of: u64,
-    /// Digest of its key.
+    /// Digest of the message's key; `None` if it has no key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Digest>,
 }
 
-/// A stage.
+/// The part of a stage's configuration that the checks need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageShape {
     /// Name of the stage.
     pub name: Name,
-    /// Number of failed attempts at which the message fails.
+    /// Number of failed attempts after which a message fails in this stage.
     pub max_attempts: u32,
-    /// Number of lost workers at which the message fails.
+    /// Number of lost workers after which a message fails in this stage.
     pub max_losses: u32,
-    /// A worker may run it on a result of the stage before that is never recorded.
+    /// True if the stage is chained, so a worker may run it on a result of the previous stage that is never committed.
     #[serde(default, skip_serializing_if = "is_false")]
     pub chained: bool,
 }
 
-/// A destination.
+/// The part of a destination's configuration that the checks need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationShape {
     /// Name of the destination.
     pub name: Name,
-    /// Number of failed attempts at which the message becomes a dead letter there.
+    /// Number of failed delivery attempts after which a message becomes a dead letter of this destination.
     pub max_attempts: u32,
-    /// Number of vanished consumers at which the message counts as rejected; 0 for never.
+    /// Number of consumers that may disappear with a message in flight before the message counts as rejected; 0 for no
+    /// limit.
     #[serde(default)]
     pub max_losses: u32,
-    /// A refusal holds the message's key for this destination.
+    /// True if a refused message holds its key at this destination.
     #[serde(default)]
     pub hold_key: bool,
 }
 
-/// A producer's own number for a message.
+/// The producer sequence of a message whose producer numbers its own messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Numbered {
     /// Name under which the producer numbers its messages.
     pub producer: Name,
-    /// The number; dense, from 1.
+    /// The producer sequence: consecutive, starting at 1.
     pub number: u64,
 }
 
-/// Result of handing over a message.
+/// The result of a producer's send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum SendResult {
-    /// The message has a sequence.
+    /// The cluster accepted the message.
     Accepted {
-        /// Sequence of the message.
+        /// The sequence that the message was assigned.
         sequence: u64,
-        /// It was known already. This is also true if only the client library's own replay caused the repetition.
+        /// True if the cluster already had the message, even if only because the client library replayed it.
         duplicate: bool,
     },
     /// The message was refused, and this call changed nothing.
     Refused {
-        /// Name of the protocol's `Reason`.
+        /// Why the send was refused: the name of a protocol `Reason`, or `UNSENT` if the client library never sent the
+        /// message.
         reason: String,
     },
-    /// The message may have a sequence, or get one later.
+    /// The outcome is unknown: the message may have been accepted, or may still be.
     Unknown {
-        /// Reason for the uncertainty.
+        /// The error that left the outcome unknown.
         why: String,
     },
 }
 
-/// A worker's report on an assignment.
+/// The outcome in a worker's report, as the history records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum ReportKind {
     /// The stage is complete.
     Complete {
-        /// Digest of the new payload; `None` if it stays the same.
+        /// Digest of the new payload; `None` if the payload is unchanged.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         digest: Option<Digest>,
-        /// Destinations named for the message; none keeps those named before.
+        /// The destinations to which the message is routed; empty to leave the routing unchanged.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         destinations: Vec<Name>,
     },
-    /// The attempt failed.
+    /// The attempt failed, and the stage is to be retried.
     Retry,
-    /// The message will never succeed.
+    /// The worker rejects the message permanently.
     Reject,
-    /// The message is not wanted downstream.
+    /// The message must not be delivered.
     Filter,
-    /// The stage is to begin again later.
+    /// The stage is to be resumed later.
     Defer {
-        /// Digest of what the next worker must get back.
+        /// Digest of the defer state, which the next assignment must carry.
         state: Digest,
     },
-    /// Something that the stage needs is unavailable.
+    /// A service that the stage depends on is unavailable.
     Unavailable,
 }
 
-/// Result of a report or an answer.
+/// The cluster's response to a worker's report or a consumer's answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub enum Verdict {
-    /// It was recorded and took effect.
+    /// The report or answer was committed and took effect.
     Recorded,
-    /// It was refused and changed nothing.
+    /// The report or answer was refused and changed nothing.
     Refused {
-        /// Name of the protocol's `Reason`.
+        /// Why the call was refused: the name of a protocol `Reason`.
         reason: String,
     },
-    /// It may have taken effect, or may do so later.
+    /// The outcome is unknown: the report or answer may have taken effect, or may still do so.
     Unknown {
-        /// Reason for the uncertainty.
+        /// The error that left the outcome unknown.
         why: String,
     },
 }
 
-/// Form in which one destination receives a sequence.
+/// What a delivery carries: a message or a skip marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "content", rename_all = "snake_case")]
 pub enum Content {
-    /// A message.
+    /// A delivered message.
     Message {
         /// Digest of the payload.
         digest: Digest,
-        /// Sequence of the dead letter that it redrives; 0 for none.
+        /// Sequence of the dead letter that this message redrives; 0 if it is not a redrive.
         redrive_of: u64,
     },
     /// A skip marker, in place of a message that is not delivered.
     Skip {
         /// Reason for the skip.
         cause: SkipCause,
-        /// The message is kept as a dead letter.
+        /// True if the skipped message has a dead letter.
         dead_letter: bool,
     },
 }
 
-/// Reason why a message is not delivered.
+/// Why a message was skipped instead of delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SkipCause {
     /// A worker rejected the message.
     Rejected,
-    /// The stage's `max_attempts` were used up.
+    /// The message used up the stage's `max_attempts`.
     Attempts,
-    /// The stage's `max_losses` were used up.
+    /// The message used up the stage's `max_losses`.
     Losses,
-    /// The message is not wanted downstream.
+    /// A worker filtered the message.
     Filtered,
-    /// The deadline of a stage that deferred it had passed.
+    /// A stage kept deferring the message past the stage's deadline.
     Deadline,
-    /// An operator cancelled it.
+    /// An operator cancelled the message.
     Cancelled,
-    /// It comes again once an operator has decided about its key.
+    /// The message was parked because its key is held. It is requeued once an operator resolves the key.
     HeldKey,
-    /// The destination's receiver refused it. Only a watch says so.
+    /// The destination's receiver refused the message. Only watch events have this cause; skip markers never do.
     Refused,
     /// A reason that this crate does not know.
     Unknown,
@@ -555,100 +564,100 @@ pub enum SkipCause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AnswerKind {
-    /// The delivery and all before it are done.
+    /// Acknowledges this delivery and all earlier ones.
     Ack,
-    /// The attempt failed.
+    /// The delivery attempt failed, and is to be retried.
     Retry,
-    /// The receiver will never take it.
+    /// The receiver rejects the message permanently.
     Reject,
     /// The receiver can't be reached.
     Unavailable,
 }
 
-/// State of an interface.
+/// The counters of an interface that the checks need, as returned by one read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceStatus {
-    /// Last sequence assigned.
+    /// The highest sequence assigned so far.
     pub last_sequence: u64,
-    /// Last sequence released.
+    /// The highest sequence released so far.
     pub watermark: u64,
-    /// State of its destinations, by name.
+    /// The state of each destination, keyed by name.
     pub destinations: BTreeMap<Name, DestinationStatus>,
-    /// Number of dead letters kept.
+    /// Number of dead letters that the interface currently has.
     pub dead_letters: u64,
     /// Number of sequences that have failed.
     pub failed: u64,
     /// Number of sequences that were filtered.
     pub filtered: u64,
-    /// Number of keys that are held, for all destinations or for one.
+    /// Number of held keys, counting both holds for all destinations and holds for a single destination.
     #[serde(default)]
     pub held_keys: u64,
 }
 
-/// State of a destination.
+/// The counters of a destination that the checks need, as returned by one read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationStatus {
-    /// Last sequence that is done.
+    /// The last sequence that the destination has acknowledged.
     pub checkpoint: u64,
-    /// Epoch of the grant.
+    /// The destination's current epoch.
     pub epoch: u64,
-    /// Number of late rejections that are open.
+    /// Number of late rejections that are not yet dismissed or resolved.
     #[serde(default)]
     pub late_rejections: u64,
 }
 
-/// An operator's action.
+/// The action that an operator requests in an `Operate` event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "deed", rename_all = "snake_case")]
 pub enum OperatorAction {
-    /// Discards it.
+    /// Discards a dead letter.
     Discard,
-    /// Redrives it.
+    /// Redrives a dead letter.
     Redrive {
-        /// Fails rather than give it a new sequence.
+        /// True if the call must be refused unless the message can keep its sequence.
         in_place_only: bool,
-        /// It begins again at the first stage, with the payload that its producer sent.
+        /// True if the message restarts at the first stage, with the payload that its producer sent.
         #[serde(default, skip_serializing_if = "is_false")]
         from_original: bool,
     },
-    /// Redrives all dead letters, or many.
+    /// Redrives several dead letters in one call.
     RedriveAll,
-    /// Decides about a message that failed and is not released, or that a destination refused.
+    /// Resolves a message that failed and is not yet released, or that a destination refused.
     Decide {
-        /// The turn of the message or of the destination, as read.
+        /// The turn of the message or destination that the operator read. The call is refused if the turn has changed.
         turn: u32,
-        /// The decision.
+        /// Whether to retry, skip or edit the message.
         decision: Decision,
     },
-    /// Ends the hold of a key.
+    /// Ends the hold on a key.
     DecideKey {
         /// Digest of the key.
         key: Digest,
-        /// Number of the hold, as read.
+        /// The number that identifies the hold, as the operator read it. The call is refused if the hold has changed.
         generation: u64,
-        /// The decision about the message that failed.
+        /// Whether to retry, skip or edit the failed message that caused the hold.
         decision: Decision,
     },
     /// Cancels a message, for one destination or for all.
     Cancel,
-    /// Sends delivered messages to a destination once more.
+    /// Resends delivered messages to a destination.
     Resend,
     /// Sends originals through the stages again, for one destination or for all.
     Reprocess {
-        /// The first sequence named.
+        /// The first sequence of the range to reprocess.
         from: u64,
-        /// The last one.
+        /// The last sequence of the range to reprocess.
         through: u64,
     },
     /// Dismisses late rejections of a destination.
     Dismiss {
-        /// The rejected message; `None` for all.
+        /// Sequence of the one rejection to dismiss; `None` to dismiss all.
         only: Option<u64>,
     },
 }
 
 impl OperatorAction {
-    /// Digest of the payload that it gives a message.
+    /// Returns the digest of the new payload if the action is an edit.
     #[must_use]
     pub const fn edit(self) -> Option<Digest> {
         match self {
@@ -665,17 +674,17 @@ impl OperatorAction {
     }
 }
 
-/// What an operator decides about a message that failed.
+/// An operator's decision about a failed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Decision {
-    /// It is tried again.
+    /// Retry the message.
     Retry,
-    /// It is given up.
+    /// Give up on the message and skip it.
     Skip,
-    /// It is tried again with another payload.
+    /// Retry the message with a new payload.
     Edit {
-        /// Digest of that payload.
+        /// Digest of the new payload.
         digest: Digest,
     },
 }
@@ -688,93 +697,93 @@ pub enum OperateResult {
     Discarded,
     /// The dead letter was redriven.
     Redriven {
-        /// The message kept its sequence; otherwise it is a new message at the tail.
+        /// True if the message kept its sequence; false if it was appended at the tail as a copy.
         in_place: bool,
-        /// Sequence of the message now.
+        /// The message's sequence after the redrive.
         sequence: u64,
-        /// Messages of its key with later origins that come before it, as the answer counts them.
+        /// Number of later messages with the same key that now precede this message, according to the response.
         #[serde(default)]
         overtaken: u64,
     },
-    /// These dead letters were redriven.
+    /// A bulk redrive succeeded.
     RedrivenAll {
-        /// Each of them.
+        /// The redriven dead letters, each with its own result.
         dead_letters: Vec<RedrivenDeadLetter>,
     },
     /// Late rejections were dismissed.
     Dismissed {
-        /// Their number.
+        /// Number of late rejections dismissed.
         count: u64,
     },
-    /// The decision counts, or the message was cancelled.
+    /// The decision or the cancellation took effect.
     Done,
-    /// Messages came again at the tail, one behind the other.
+    /// Copies of messages were appended at the tail, with consecutive sequences.
     Reentered {
-        /// Sequence of the first.
+        /// Sequence of the first copy.
         first: u64,
-        /// Number of messages.
+        /// Number of copies.
         messages: u64,
-        /// Messages of their keys with later origins that come before them, as the answer counts them.
+        /// Number of later messages with the same keys that now precede the copies, according to the response.
         #[serde(default)]
         overtaken: u64,
     },
     /// The call was refused, and nothing changed.
     Refused {
-        /// Name of the protocol's `Reason`.
+        /// Why the call was refused: the name of a protocol `Reason`, or `UNSENT` if the request was never sent.
         reason: String,
     },
-    /// The call may have taken effect.
+    /// The outcome is unknown: the call may have taken effect, or may still do so.
     Unknown {
-        /// Reason for the uncertainty.
+        /// The error that left the outcome unknown.
         why: String,
     },
 }
 
-/// A dead letter that was redriven together with others.
+/// One dead letter of a bulk redrive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedrivenDeadLetter {
     /// Sequence of the dead letter.
     pub sequence: u64,
-    /// Destination that rejected it; `None` for one that failed in a stage.
+    /// The destination that rejected the message; `None` if it failed in a stage.
     pub destination: Option<Name>,
-    /// How it was redriven.
+    /// Whether this dead letter was redriven in place or at the tail, and under which sequence.
     pub result: OperateResult,
 }
 
-/// Status of a message.
+/// The status of a message in the cluster's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageStatus {
-    /// In one of its stages.
+    /// The message is still in one of its stages.
     Pending,
-    /// Through all stages, but not done.
+    /// The message has passed all stages, but is not yet delivered to every destination.
     Ready,
-    /// Failed; not every destination has acknowledged the skip marker.
+    /// The message failed, and not every destination has acknowledged the skip marker yet.
     Failed,
-    /// Filtered; not every destination has acknowledged the skip marker.
+    /// The message was filtered, and not every destination has acknowledged the skip marker yet.
     Filtered,
-    /// Done, delivered as a message.
+    /// The message is finished, and was delivered.
     Delivered,
-    /// Done, delivered as a skip marker.
+    /// The message is finished, and a skip marker was delivered in its place.
     Skipped,
-    /// Cancelled; not every destination has acknowledged the skip marker.
+    /// The message was cancelled, and not every destination has acknowledged the skip marker yet.
     Cancelled,
-    /// Kept because its key is held.
+    /// The message is parked because its key is held.
     Parked,
     /// A status that this crate does not know.
     Unknown,
 }
 
-/// One event of a message's own history.
+/// One entry in the history that the cluster keeps for a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageEvent {
-    /// Kind of event.
+    /// What happened to the message.
     pub kind: EventKind,
-    /// Its stage or destination; empty if it has none.
+    /// The stage or destination at which the event happened; empty if it concerns neither.
     pub place: Name,
 }
 
-/// Events in the cluster's history of a message.
+/// The kinds of entry in the history that the cluster keeps for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(
@@ -815,7 +824,7 @@ pub enum EventKind {
     Unknown,
 }
 
-/// Cause of a dead letter.
+/// Why a message became a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(

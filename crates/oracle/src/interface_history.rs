@@ -1,4 +1,4 @@
-//! A history, sorted by interface, as the checks read it. Interfaces are independent, so each is judged by itself.
+//! A history split by interface and indexed for the checks. Interfaces are independent, so each is checked separately.
 
 mod corrections;
 mod decisions;
@@ -19,76 +19,82 @@ use crate::name::{Digest, Name};
 
 pub(crate) use index::index;
 
-/// The part of a history that concerns one interface. Places (`at`) are indexes into the history's events.
+/// The part of a history that concerns one interface. Fields named `at`, here and in the element types, are *event
+/// indexes*: positions in the whole history's list of events.
 #[derive(Debug)]
 pub struct InterfaceHistory<'h> {
     /// Configuration of the interface.
     pub shape: &'h InterfaceShape,
-    /// The whole history's events.
+    /// All events of the history, including those of other interfaces.
     events: &'h [Event],
-    /// Event from which on the cluster is certainly at the latest feature level.
+    /// The event index from which the cluster is certainly at the latest feature level.
     latest_level_from: usize,
-    /// Its events in the order of the history; each refers to an element of one of the lists below.
+    /// The interface's calls, responses, assignments, grants and deliveries in history order. Each step refers to an
+    /// element of one of the lists below.
     pub steps: Vec<Step>,
-    /// Messages handed over.
+    /// The producers' send calls.
     pub sends: Vec<Send<'h>>,
-    /// The calls of each id, as indexes into `sends`.
+    /// The send calls for each message id, as indexes into `sends`.
     pub sends_of: BTreeMap<Uuid, Vec<usize>>,
-    /// Assignments.
+    /// The assignments that workers received.
     pub assigned: Vec<Assigned<'h>>,
-    /// Reports.
+    /// The reports that workers sent.
     pub reports: Vec<Report<'h>>,
-    /// Grants.
+    /// The grants that consumers received.
     pub granted: Vec<Granted<'h>>,
-    /// Deliveries.
+    /// The messages and skip markers that consumers received.
     pub delivered: Vec<Delivered<'h>>,
-    /// Consumers' answers.
+    /// The answers that consumers sent.
     pub answers: Vec<Answer<'h>>,
-    /// Reads that were answered, in the order of the answers.
+    /// The reads of the interface's state that got a response, in the order of the responses.
     pub reads: Vec<Read<'h>>,
-    /// Operators' calls. One that redrove many dead letters is followed by one for each of them.
+    /// The operators' calls. For each bulk redrive, the list also has one synthesized single redrive per dead letter.
     pub operates: Vec<Operate<'h>>,
-    /// The traits that actors saw of messages.
+    /// Each observation of a message's origin, key and resend source.
     pub descriptions: Vec<Description<'h>>,
-    /// Sequences of messages to which workers may have given another key.
+    /// The sequences whose key a worker may have changed.
     pub keyed: BTreeSet<u64>,
-    /// What workers got back of messages that were deferred.
+    /// The defer states that workers received with assignments.
     pub resumed: Vec<Resumed>,
-    /// Orders that were built from parts: the payload that each must have, by its id, and the event.
+    /// The multipart orders, keyed by id: (digest of the expected payload, event index at which the order was begun).
     pub orders: BTreeMap<Uuid, (Digest, usize)>,
-    /// Final state of the interface, and its event.
+    /// The event index and content of the interface's final state, if that was read.
     pub last: Option<(usize, &'h InterfaceStatus)>,
-    /// Final state of its messages.
+    /// The cluster's record of each message at the end of the run.
     pub messages: Vec<FinalMessage<'h>>,
-    /// Final state of its dead letters.
+    /// The dead letters that exist at the end of the run.
     pub dead_letters: Vec<FinalDeadLetter<'h>>,
-    /// What a watcher that was stopped now and then received, with the events.
+    /// The watch events that the reconnecting watcher actor received, each with its event index.
     pub watched: Vec<(usize, &'h WatchEvent)>,
-    /// What a watch from the beginning reported in the end, if there was one.
+    /// The events of the watch from the beginning that ran at the end; `None` if there was no such watch.
     pub final_watch: Option<&'h [WatchEvent]>,
-    /// What the interface accounts for in the end, if it was asked.
+    /// The cluster's final count of outcomes for each destination; `None` if it was not read.
     pub account: Option<FinalAccount<'h>>,
-    /// What operators did to it, if that was read.
+    /// The audit rows for this interface; `None` if the audit trail was not read.
     pub audit: Option<Audit<'h>>,
-    /// Late rejections by destination and sequence: the first event, and whether the cluster has confirmed one.
+    /// The reported late rejections, keyed by (destination, sequence): the event index of the first report, and whether
+    /// the cluster confirmed any report.
     pub rejected_late: BTreeMap<(&'h Name, u64), (usize, bool)>,
-    /// Broken guarantees that actors saw by themselves.
+    /// The violations that actors detected themselves, as (event index, guarantee number, description).
     pub unlawful: Vec<(usize, u8, &'h str)>,
-    /// Every observation of a message under a sequence, in order.
+    /// Every observed pairing of a sequence with a message id, in history order.
     pub observations: Vec<Observation>,
-    /// First id seen under each sequence.
+    /// The first message id that was observed for each sequence.
     pub ids: BTreeMap<u64, Uuid>,
-    /// Ids that redrives at the tail may have got, with the sequence of the dead letter behind each.
+    /// The derived ids that copies, such as redrives at the tail, may have. Each maps to the sequence from which the
+    /// copy was made.
     pub redrives: BTreeMap<Uuid, u64>,
-    /// Sequences that redrives at the tail are known to have got.
+    /// The sequences that responses reported for redrives at the tail.
     tails: BTreeSet<u64>,
-    /// Destinations named in reports, by sequence.
+    /// For each sequence, the destination lists of the completions that may have routed the message.
     named: BTreeMap<u64, Vec<&'h [Name]>>,
-    /// The traits of each sequence, if any were seen.
+    /// The latest observed origin, key and resend source of each sequence. Messages that have no key and are not copies
+    /// have no entry.
     traits: BTreeMap<u64, &'h Traits>,
 }
 
-/// An event of an interface, as an index into the list of its kind.
+/// One event of an interface, as an index into the `InterfaceHistory` list for its kind. `Reading` holds an event index
+/// instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Send(usize),
@@ -106,18 +112,19 @@ pub enum Step {
     Operated(usize),
 }
 
-/// See [`EventBody::Send`]; the same goes for the types below.
+/// A producer's send and its response; see [`EventBody::Send`] for the fields.
 #[derive(Debug)]
 pub struct Send<'h> {
     pub at: usize,
     pub actor: &'h Name,
     pub message_id: Uuid,
-    /// The same, unless it made a correction: others see that one under an id of its own.
+    /// The id that the producer used. Differs from `message_id` only if the send was a correction, which other actors
+    /// see under a derived id.
     pub sent_as: Uuid,
     pub digest: Digest,
     pub order: Option<u64>,
     pub numbered: Option<&'h Numbered>,
-    /// Event and result of the answer.
+    /// The event index and result of the response; `None` if no response was recorded.
     pub sent: Option<(usize, &'h SendResult)>,
 }
 
@@ -126,7 +133,7 @@ pub struct Assigned<'h> {
     pub at: usize,
     pub sequence: u64,
     pub message_id: Uuid,
-    /// Index of the stage in the interface's order; `None` if the interface does not have it.
+    /// Index of the stage in the interface's configuration; `None` if the interface has no such stage.
     pub stage: Option<usize>,
     pub stage_name: &'h Name,
     pub turn: u32,
@@ -138,11 +145,11 @@ pub struct Assigned<'h> {
 pub struct Report<'h> {
     pub at: usize,
     pub sequence: u64,
-    /// See [`Assigned`].
+    /// Index of the stage in the interface's configuration; `None` if the interface has no such stage.
     pub stage: Option<usize>,
     pub turn: u32,
     pub kind: &'h ReportKind,
-    /// Event and result of the answer.
+    /// The event index and verdict of the response; `None` if no response was recorded.
     pub reported: Option<(usize, &'h Verdict)>,
 }
 
@@ -177,15 +184,15 @@ pub struct Answer<'h> {
     pub epoch: u64,
     pub sequence: u64,
     pub kind: AnswerKind,
-    /// Event and result of the answer, and the checkpoint after it.
+    /// The response, as (event index, verdict, checkpoint after the answer); `None` if no response was recorded.
     pub answered: Option<(usize, &'h Verdict, Option<u64>)>,
 }
 
 #[derive(Debug)]
 pub struct Read<'h> {
-    /// Event of its beginning.
+    /// Event index of the request.
     pub began: usize,
-    /// Event of its answer.
+    /// Event index of the response.
     pub at: usize,
     pub status: &'h InterfaceStatus,
 }
@@ -197,7 +204,7 @@ pub struct Operate<'h> {
     pub message_id: Uuid,
     pub destination: Option<&'h Name>,
     pub action: OperatorAction,
-    /// Event and result of the answer.
+    /// The event index and result of the response; `None` if no response was recorded.
     pub operated: Option<(usize, &'h OperateResult)>,
 }
 
@@ -212,7 +219,7 @@ pub struct Description<'h> {
 pub struct Resumed {
     pub at: usize,
     pub sequence: u64,
-    /// See [`Assigned`].
+    /// Index of the stage in the interface's configuration; `None` if the interface has no such stage.
     pub stage: Option<usize>,
     pub deferrals: u32,
     pub state: Digest,
@@ -233,7 +240,7 @@ pub struct FinalDeadLetter<'h> {
     pub at: usize,
     pub sequence: u64,
     pub destination: Option<&'h Name>,
-    /// See [`Assigned`].
+    /// Index of the stage in which the message failed; `None` if a destination rejected it or the stage is unknown.
     pub stage: Option<usize>,
     pub message_id: Uuid,
     pub digest: Digest,
@@ -246,28 +253,29 @@ pub struct FinalAccount<'h> {
     pub destinations: &'h BTreeMap<Name, Account>,
 }
 
-/// The part of [`EventBody::FinalAudit`] that concerns an interface.
+/// The rows of [`EventBody::FinalAudit`] that concern one interface.
 #[derive(Debug)]
 pub struct Audit<'h> {
     pub at: usize,
     pub rows: Vec<&'h AuditRow>,
-    /// Where the rows of all interfaces are no chain; only the first interface tells of it.
+    /// A description of the first break in the whole trail's hash chain. Set only for the first interface, so that the
+    /// break is reported once.
     pub first_break: Option<String>,
 }
 
-/// Observation of a message under a sequence.
+/// Evidence from one event that a sequence belongs to a message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// Event that showed it.
+    /// Index of the event that showed the pairing.
     pub at: usize,
-    /// The sequence.
+    /// The observed sequence.
     pub sequence: u64,
-    /// Identity of the message.
+    /// The message id that was observed for the sequence.
     pub message_id: Uuid,
 }
 
 impl Send<'_> {
-    /// Event of the answer, and the sequence in it, if the message was accepted.
+    /// Returns the event index of the response and the assigned sequence, if the message was accepted.
     #[must_use]
     pub fn accepted(&self) -> Option<(usize, u64)> {
         match self.sent {
@@ -276,13 +284,13 @@ impl Send<'_> {
         }
     }
 
-    /// Returns true if the call certainly changed nothing.
+    /// Returns true if the send was refused, and so certainly changed nothing.
     #[must_use]
     pub fn refused(&self) -> bool {
         matches!(self.sent, Some((_, SendResult::Refused { .. })))
     }
 
-    /// True if nobody learned what became of it.
+    /// Returns true if the send has no response, or a response with an unknown outcome.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         matches!(self.sent, None | Some((_, SendResult::Unknown { .. })))
@@ -290,7 +298,7 @@ impl Send<'_> {
 }
 
 impl Report<'_> {
-    /// Returns true if the report may have taken effect.
+    /// Returns true if the report may have taken effect, that is, unless it is known to have been refused.
     #[must_use]
     pub fn may_count(&self) -> bool {
         !matches!(self.reported, Some((_, Verdict::Refused { .. })))
@@ -298,7 +306,7 @@ impl Report<'_> {
 }
 
 impl Answer<'_> {
-    /// Returns true if the answer may have taken effect.
+    /// Returns true if the answer may have taken effect, that is, unless it is known to have been refused.
     #[must_use]
     pub fn may_count(&self) -> bool {
         !matches!(self.answered, Some((_, Verdict::Refused { .. }, _)))
@@ -306,13 +314,13 @@ impl Answer<'_> {
 }
 
 impl Operate<'_> {
-    /// Returns true if the call may have taken effect.
+    /// Returns true if the call may have taken effect, that is, unless it is known to have been refused.
     #[must_use]
     pub fn may_count(&self) -> bool {
         !matches!(self.operated, Some((_, OperateResult::Refused { .. })))
     }
 
-    /// Event of the answer, if the call certainly took effect.
+    /// Returns the event index of the response if the call certainly took effect.
     #[must_use]
     pub fn counted(&self) -> Option<usize> {
         match self.operated {
@@ -338,13 +346,14 @@ impl Operate<'_> {
 }
 
 impl InterfaceHistory<'_> {
-    /// Returns true if the cluster was certainly at the latest feature level at that event.
+    /// Returns true if the cluster was certainly at the latest feature level at event index `at`.
     #[must_use]
     pub fn is_at_latest_level(&self, at: usize) -> bool {
         at >= self.latest_level_from
     }
 
-    /// Returns true if a worker may have run this stage in a chain: then the cluster may never have reached it.
+    /// Returns true if the assignment is for a chained stage. The worker may then have run the stage although the
+    /// replicated state never reached it.
     #[must_use]
     pub fn may_be_chained(&self, assigned: &Assigned<'_>) -> bool {
         assigned
@@ -352,7 +361,8 @@ impl InterfaceHistory<'_> {
             .is_some_and(|at| self.shape.stages[at].chained)
     }
 
-    /// Returns true if `destination` may not get `sequence`: it may be for others only, or lost with its consumers.
+    /// Returns true if `destination` may legitimately never receive `sequence`: the message may be routed only to other
+    /// destinations, or may have been given up after too many lost consumers.
     #[must_use]
     pub fn may_pass(&self, destination: &Name, sequence: u64) -> bool {
         let named_others = self
@@ -362,13 +372,13 @@ impl InterfaceHistory<'_> {
         named_others || self.may_be_tail(sequence) || self.may_be_lost(destination, sequence)
     }
 
-    /// First sequence between `after` and `before`, both excluded, that `destination` must get.
+    /// Returns the first sequence strictly between `after` and `before` that `destination` must receive.
     #[must_use]
     pub fn first_due(&self, destination: &Name, after: u64, before: u64) -> Option<u64> {
         (after + 1..before).find(|sequence| !self.may_pass(destination, *sequence))
     }
 
-    /// Returns true if `sequence` may be a redrive at the tail.
+    /// Returns true if `sequence` may be a copy that was appended at the tail, as by a redrive.
     #[must_use]
     pub fn may_be_tail(&self, sequence: u64) -> bool {
         self.tails.contains(&sequence)
@@ -384,22 +394,22 @@ impl InterfaceHistory<'_> {
             }
     }
 
-    /// Milliseconds between two events.
+    /// Returns the milliseconds elapsed between the events at two indexes.
     #[must_use]
     pub fn ms_between(&self, first: usize, second: usize) -> u64 {
         let us = |at: usize| self.events.get(at).map_or(0, |event| event.at_us);
         us(second).saturating_sub(us(first)) / 1_000
     }
 
-    /// Redrives that may have added a sequence.
+    /// Returns the single redrives that may have appended a copy at the tail.
     pub fn tail_redrives(&self) -> impl Iterator<Item = &Operate<'_>> {
         self.operates
             .iter()
             .filter(|operate| operate.may_add_a_sequence())
     }
 
-    /// Returns true if two sequences of one id are so far apart that the first may have been forgotten before the
-    /// second.
+    /// Returns true if two sequences of the same message id are more than `dedup_messages` apart, so that the cluster
+    /// may have forgotten the id in between.
     #[must_use]
     pub fn may_be_forgotten(&self, first: u64, second: u64) -> bool {
         second.abs_diff(first) > u64::from(self.shape.dedup_messages)
@@ -407,7 +417,7 @@ impl InterfaceHistory<'_> {
 }
 
 impl Operate<'_> {
-    /// Sequence that a redrive at the tail got, if that is known.
+    /// Returns the sequence of the copy, if the response says that this call redrove a message at the tail.
     #[must_use]
     pub fn tail(&self) -> Option<u64> {
         match self.operated {
@@ -469,10 +479,10 @@ impl<'h> InterfaceHistory<'h> {
             .position(|stage| stage.name == *name)
     }
 
-    /// Fills in everything that depends on all events of the interface.
+    /// Computes the fields that can be derived only after all of the interface's events are indexed.
     fn derive(&mut self) {
         for seen in &self.descriptions {
-            // The key that it has in the end counts.
+            // A worker may change the key, so the latest observation wins.
             self.traits.insert(seen.sequence, seen.traits);
         }
         let derived_max = self.derived_max();
@@ -530,8 +540,9 @@ impl<'h> InterfaceHistory<'h> {
         observations
     }
 
-    /// Computes the ids that redrives may have got: an id is made of the dead letter's and a count of the ids that the
-    /// interface made so.
+    /// Computes every id that a redrive at the tail may have received, mapped to the dead letter's sequence. Such an id
+    /// is the UUIDv5 of the dead letter's id and the interface's counter of derived ids, which is at most
+    /// `derived_max`.
     fn possible_redrives(&self, derived_max: u64) -> BTreeMap<Uuid, u64> {
         let mut redrives = BTreeMap::new();
         for operate in self.tail_redrives() {

@@ -1,11 +1,12 @@
-//! Records what happens in a run against a cluster, and checks it against Ordo's guarantees.
+//! Records what clients see during a run against a cluster, and checks that record against Ordo's guarantees.
 //!
-//! *Actors* (producers, workers, consumers, readers, a watcher, an operator, rogues) drive a cluster through the real
-//! client library or the bare protocol and record their requests and observations: a [`History`]. *Checks* read a history
-//! and know nothing else, so that simulations and tests with real processes are judged by the same rules.
+//! *Actors* are simulated clients: producers, workers, consumers, readers, a watcher, an operator, and *rogues* that
+//! misbehave on purpose. They drive a cluster through the real client library or raw gRPC, and record their requests
+//! and observations in a [`History`]. *Checks* read only the history, so simulations and tests with real processes are
+//! held to the same rules.
 //!
-//! Nothing here uses a wall clock, an unordered map or a random generator of its own: with the same seed an actor does
-//! the same things, and a history always gets the same verdict.
+//! The crate is deterministic: it uses no wall clock, unordered map or unseeded random generator. An actor with the
+//! same seed makes the same choices, and a history always gets the same verdict.
 
 pub mod access;
 pub mod actors;

@@ -1,4 +1,4 @@
-//! Names and digests, as a history stores them.
+//! The types in which a history stores names and payload digests.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Name of an actor, interface, stage or destination: a string that is cheap to clone, since histories repeat a few
-/// names often.
+/// The name of an actor, interface, stage or destination. Cheap to clone, because histories repeat a few names many
+/// times.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Name(Arc<str>);
@@ -58,7 +58,7 @@ impl fmt::Debug for Name {
     }
 }
 
-/// The xxh3-128 of a payload. Written as 32 hexadecimal digits; payloads themselves never enter a history.
+/// The xxh3-128 hash of a payload, serialized as 32 hexadecimal digits. Histories store digests instead of payloads.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(pub u128);

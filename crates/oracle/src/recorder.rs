@@ -10,7 +10,8 @@ use crate::name::Name;
 
 type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 
-/// Records events in the order of the calls. Cheap to clone; clones write to the same history.
+/// Collects the events of all actors into one history, in recording order. Clones are cheap and write to the same
+/// history.
 #[derive(Clone)]
 pub struct Recorder {
     shared: Arc<Shared>,
@@ -42,10 +43,10 @@ impl Recorder {
         Self::new(move || begin.elapsed())
     }
 
-    /// Records one event.
+    /// Appends an event of `actor` to the history, with the current time.
     pub fn record(&self, actor: &Name, body: EventBody) {
         let mut events = self.events();
-        // Read while locked, so that time never runs backwards in a history.
+        // Read the clock while holding the lock, so that timestamps in a history never decrease.
         let at_us = u64::try_from((self.shared.clock)().as_micros()).unwrap_or(u64::MAX);
         events.push(Event {
             at_us,
@@ -54,7 +55,7 @@ impl Recorder {
         });
     }
 
-    /// Records a fault, for people.
+    /// Records a human-readable description of an injected fault. No check reads it.
     pub fn fault(&self, text: impl Into<String>) {
         self.record(
             &Name::from("faults"),
@@ -62,19 +63,19 @@ impl Recorder {
         );
     }
 
-    /// Time since the start of the run.
+    /// Returns the time since the start of the run.
     #[must_use]
     pub fn now(&self) -> Duration {
         (self.shared.clock)()
     }
 
-    /// Returns a new number for a call, unique in the history.
+    /// Returns a new call number, unique within the history.
     #[must_use]
     pub fn next_call(&self) -> u64 {
         self.shared.calls.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Creates a log for one actor that writes to the same history.
+    /// Creates a handle that records events in this history under the name `actor`.
     #[must_use]
     pub fn event_log(&self, actor: impl Into<Name>) -> EventLog {
         EventLog {
@@ -83,7 +84,7 @@ impl Recorder {
         }
     }
 
-    /// Takes the events recorded so far and starts over, except that call numbers go on.
+    /// Removes and returns the events recorded so far. Call numbers are not reset.
     #[must_use]
     pub fn take(&self) -> History {
         History {
@@ -91,7 +92,7 @@ impl Recorder {
         }
     }
 
-    /// Copies the events recorded so far.
+    /// Returns a copy of the events recorded so far.
     #[must_use]
     pub fn snapshot(&self) -> History {
         History {
@@ -99,7 +100,7 @@ impl Recorder {
         }
     }
 
-    /// Number of events recorded so far.
+    /// Returns the number of events recorded so far.
     #[must_use]
     pub fn len(&self) -> usize {
         self.events().len()
@@ -112,7 +113,7 @@ impl Recorder {
     }
 
     fn events(&self) -> MutexGuard<'_, Vec<Event>> {
-        // A panic can't leave it half changed: an event was pushed or not.
+        // Poisoning is harmless: a push either happens or does not, so a panic can't leave the list inconsistent.
         let events = self.shared.events.lock();
         events.unwrap_or_else(PoisonError::into_inner)
     }
@@ -126,7 +127,7 @@ impl fmt::Debug for Recorder {
     }
 }
 
-/// One actor's access to a recorder.
+/// A handle through which one actor records events under its name.
 #[derive(Clone, Debug)]
 pub struct EventLog {
     recorder: Recorder,
@@ -139,13 +140,14 @@ impl EventLog {
         self.recorder.record(&self.actor, body);
     }
 
-    /// Returns a new number for a call, unique in the history.
+    /// Returns a new call number, unique within the history.
     #[must_use]
     pub fn next_call(&self) -> u64 {
         self.recorder.next_call()
     }
 
-    /// Records the traits that an actor saw of a message, unless they are those of most messages.
+    /// Records the origin, key and resend source that the actor observed for a message. Does nothing if `traits` is
+    /// `None`, as for a message that has no key and is not a copy.
     pub(crate) fn tell(&self, interface: &Name, sequence: u64, traits: Option<Traits>) {
         if let Some(traits) = traits {
             let interface = interface.clone();
@@ -157,13 +159,13 @@ impl EventLog {
         }
     }
 
-    /// Time since the start of the run.
+    /// Returns the time since the start of the run.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.recorder.now()
     }
 
-    /// Name of the actor.
+    /// Returns the actor's name.
     #[must_use]
     pub fn actor(&self) -> &Name {
         &self.actor

@@ -1,9 +1,12 @@
-//! Incidents and their repairs, judged by the order books that the receivers end up with.
+//! A randomized test of repairs, which checks the final *order book* of each receiver: the latest version of each lab
+//! order, in arrival order.
 //!
-//! A stage goes wrong for a while. An analyst repairs that, while the stage fails, filters, reroutes or rekeys the copies,
-//! and then cancels, edits, redrives and resends what the repair has made. Records may expire at any time. The property:
-//! when the status has no problem and nothing waits, each book is what it would have been without the incident, apart
-//! from the orders for which the analyst has accepted a difference or a warning.
+//! In an *incident*, a stage mishandles orders for a while. A simulated operator, the *analyst*, repairs them, while
+//! the stage may fail, filter, reroute or rekey the copies. The analyst then cancels, edits, redrives and resends some
+//! of those copies. Records may expire at any time.
+//!
+//! The property checked: once the status has no problem and no message is waiting, each book is what it would have been
+//! without the incident. Orders for which the analyst accepted a reported difference or warning are exempt.
 
 mod analyst;
 mod ledger;
@@ -12,11 +15,11 @@ mod ward;
 use ordo_client::Cluster;
 use std::time::Duration;
 
-/// What a run reports to the simulation or test around it.
+/// Receives the log lines and coverage counts of a repair test. The enclosing simulation or test implements it.
 pub trait Journal {
-    /// Something that explains a failure.
+    /// Logs a line that helps to diagnose a failure.
     fn line(&self, line: String);
-    /// One of [`COVERAGE`] has happened.
+    /// Counts one occurrence of an event listed in [`COVERAGE`].
     fn count(&self, what: &'static str);
 }
 
@@ -25,13 +28,14 @@ const REPAIRED_AGAIN: &str = "differences repaired again";
 const EXPIRED: &str = "repairs after records expired";
 const JUDGED: &str = "repaired orders judged";
 
-/// Events that a sweep must have seen to mean anything.
+/// The events that must each occur at least once in a sweep of seeds, or else the sweep has not exercised the repairs.
 pub const COVERAGE: &[&str] = &[ACCEPTED, REPAIRED_AGAIN, EXPIRED, JUDGED];
 
-/// Creates an interface and plays incidents on it. `hour` is the length of the cluster's hour of retention.
+/// Creates an interface, runs `incidents` incidents and their repairs on it, and checks the receivers' order books
+/// after each. `hour` is the length of a retention hour, which tests shorten.
 ///
 /// # Errors
-/// The first book that breaks the property.
+/// A description of the first order book that is wrong.
 pub async fn play(
     cluster: &Cluster,
     seed: u64,

@@ -1,4 +1,4 @@
-//! Faults of the demonstration: the leader is killed, and a laboratory goes away for a while.
+//! Fault injection for the HL7 demo: kills the leader, and takes one laboratory down for a few seconds.
 
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,11 @@ use super::INTERFACES;
 use super::routing::LABS;
 use crate::lab::Lab;
 
-/// Time for which the laboratory stays away.
+/// How long the second laboratory stays down.
 const LAB_DOWN: Duration = Duration::from_secs(4);
-/// Time for which the killed node stays away.
+/// Minimum time from killing a node to restarting it.
 const NODE_DOWN: Duration = Duration::from_secs(2);
-/// Time limit for every recovery.
+/// Timeout for recovering from a fault: for a node to catch up, or for deliveries to resume.
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -36,16 +36,16 @@ pub struct Faults {
 struct LeaderChange {
     killed_node_id: u64,
     leader_id: u64,
-    /// Time from the kill to the new leader.
+    /// Time from killing the leader until another node is the leader.
     led_again_ms: u64,
-    /// Time from the kill to the next delivery.
+    /// Time from killing the leader until a laboratory files the next message.
     delivered_again_ms: u64,
 }
 
 #[derive(Debug, Serialize)]
 struct LabOutage {
     lab_down_ms: u64,
-    /// Time from the laboratory's return to its next message.
+    /// Time from the laboratory's restart until it files the next message.
     lab_served_again_ms: u64,
 }
 
@@ -54,13 +54,13 @@ pub struct FaultScript<'a> {
     pub cluster: &'a Cluster,
     pub admin: &'a Admin,
     pub screen: &'a Screen,
-    /// Number of answered messages so far; `total` is the final number.
+    /// Number of messages that the gateway has replied to so far. Reaches `total` at the end of the run.
     pub answered: watch::Receiver<u64>,
     pub total: u64,
 }
 
 impl FaultScript<'_> {
-    /// Injects both faults while messages flow.
+    /// Kills the leader after a third of the messages, and takes the second laboratory down after two thirds.
     pub async fn play(
         &self,
         nodes: &mut Nodes,
@@ -71,7 +71,7 @@ impl FaultScript<'_> {
         Ok(Faults { leader, lab })
     }
 
-    /// Waits until so many messages are answered.
+    /// Waits until the gateway has replied to at least `answered` messages.
     pub async fn wait_for(&self, answered: u64) -> Result<()> {
         self.answered
             .clone()
@@ -81,7 +81,8 @@ impl FaultScript<'_> {
         Ok(())
     }
 
-    /// Kills the leader and starts it again. The first laboratory shows when deliveries go on.
+    /// Kills the leader, measures the failover, and restarts the killed node. Deliveries count as resumed once `lab`
+    /// files another message.
     async fn kill_the_leader(&self, nodes: &mut Nodes, lab: &[Lab]) -> Result<LeaderChange> {
         self.wait_for(self.total.div_ceil(3)).await?;
         let killed = nodes.leader_other_than(0, self.cluster).await?;
@@ -141,7 +142,8 @@ impl FaultScript<'_> {
         Ok(())
     }
 
-    /// Closes the second laboratory for a while. The first one goes on.
+    /// Takes the second laboratory down for `LAB_DOWN`, and measures how soon its deliveries resume. The first
+    /// laboratory keeps receiving.
     async fn close_a_lab(&self, lab: &mut [Lab]) -> Result<LabOutage> {
         self.wait_for((2 * self.total).div_ceil(3)).await?;
         let name = LABS[1];
@@ -190,7 +192,7 @@ impl FaultScript<'_> {
         Ok(())
     }
 
-    /// Waits until a laboratory has filed more. If nothing is left to deliver, there is nothing to wait for.
+    /// Waits until the laboratory has filed more than `before` messages, or until nothing is left to deliver to it.
     async fn wait_filed_beyond(&self, before: u64, lab: &[Lab], name: &str) -> Result<()> {
         let go_on = async {
             while filed(lab) <= before {
@@ -210,12 +212,12 @@ impl FaultScript<'_> {
     }
 }
 
-/// Number of messages that a laboratory has filed, over all its addresses.
+/// Returns the number of messages that a laboratory has filed, summed over its listeners (one per interface).
 fn filed(lab: &[Lab]) -> u64 {
     lab.iter().map(|address| address.summary().filed()).sum()
 }
 
-/// Asks the cluster how far every interface is.
+/// Fetches the current state of every demo interface, including the checkpoints.
 pub async fn interfaces(admin: &Admin) -> Result<Vec<Interface>> {
     let mut interfaces = Vec::new();
     for (name, _) in INTERFACES {
@@ -225,7 +227,7 @@ pub async fn interfaces(admin: &Admin) -> Result<Vec<Interface>> {
     Ok(interfaces)
 }
 
-/// Number of sequences that a laboratory is not done with.
+/// Returns the number of sequences beyond the checkpoint of the destination `lab`, summed over all interfaces.
 pub fn behind(interfaces: &[Interface], lab: &str) -> u64 {
     let behind = interfaces.iter().flat_map(|interface| {
         let destinations = interface.destinations.iter();

@@ -1,4 +1,5 @@
-//! The hospital: sends the orders over MLLP, one at a time on each interface, and repeats unanswered ones.
+//! The simulated hospital: sends the orders over MLLP, one at a time on each interface, and resends any that get no
+//! reply.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -22,42 +23,44 @@ use super::follower::Event;
 use super::identities::GATEWAY_HOST;
 use super::messages::DemoMessage;
 
-/// Time limit for a reply, after which the message is sent again on a new connection.
+/// Timeout for a reply, after which the message is sent again on a new connection.
 const REPLY_MAX: Duration = Duration::from_secs(15);
-/// Time to listen to a receiver that need not answer.
+/// How long to wait for a refusal when the message's acknowledgment mode asks for no reply on success. Silence for this
+/// long counts as acceptance.
 const SILENCE: Duration = Duration::from_millis(500);
-/// Time limit for all tries of one message.
+/// Timeout for sending one message, including all retries.
 const TRY_MAX: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Messages sent on one interface, and the answers to them.
+/// How the gateway replied to the messages that the hospital sent on one interface.
 #[derive(Clone, Debug, Default)]
 pub struct Fed {
-    /// Indexes of the accepted messages, in order, without those that repeat an earlier one.
+    /// Indexes of the accepted messages in sending order, excluding duplicates of an earlier message.
     pub accepted: Vec<usize>,
-    /// Number of accepted messages that repeat an earlier one.
+    /// Number of accepted messages that have the same id as an earlier message.
     pub repeated: u64,
     /// Number of messages answered with an error.
     pub refused: u64,
-    /// Number of those that a stage has finally rejected. They have sequences, unlike the others.
+    /// Number of refused messages whose cause was a final rejection by a stage. Unlike other refused messages, these
+    /// were assigned a sequence.
     pub rejected: u64,
 }
 
-/// Answer to a message.
+/// The gateway's HL7 acknowledgment of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// AA or CA.
+    /// The message was accepted (HL7 code AA or CA).
     Accepted,
-    /// Anything else.
+    /// The message was refused (HL7 code AE, AR, CE or CR).
     Refused {
-        /// MSA-1.
+        /// The HL7 acknowledgment code (MSA-1).
         code: String,
-        /// Reason given.
+        /// The reason that the acknowledgment gives.
         text: String,
     },
 }
 
-/// Sends the messages of every interface, at `rate` per second over all of them, and counts the answers in `tally`.
+/// Sends the messages of every interface, at a total of `rate` per second, and counts the replies in `tally`.
 pub async fn run(
     messages: &[Vec<DemoMessage>],
     endpoints: &[SocketAddr],
@@ -68,7 +71,7 @@ pub async fn run(
 ) -> Result<Vec<Fed>> {
     let period = Duration::from_secs_f64(endpoints.len() as f64 / rate);
     let interfaces = endpoints.iter().enumerate().map(|(index, address)| {
-        // The interfaces take turns.
+        // Stagger the interfaces' start times, so that their sends are spread evenly over a period.
         let first =
             tokio::time::Instant::now() + period.mul_f64(index as f64 / endpoints.len() as f64);
         let mut pace = interval_at(first, period);
@@ -111,7 +114,7 @@ pub async fn run(
 }
 
 fn tell(events: &UnboundedSender<Event>, event: Event) {
-    // Nobody listens once the demonstration is over.
+    // Sending fails only after the demo has ended and dropped the receiver.
     let _ = events.send(event);
 }
 
@@ -135,7 +138,7 @@ impl Fed {
         }
     }
 
-    /// Number of messages sent.
+    /// Returns the number of messages sent, whether accepted or refused.
     pub fn sent(&self) -> u64 {
         self.accepted.len() as u64 + self.repeated + self.refused
     }
@@ -170,7 +173,8 @@ impl PhoneLine<'_> {
         }
     }
 
-    /// Sends a message once; `None` if its outcome is unknown and it has to be sent again.
+    /// Makes one attempt to send a message. Returns `None` if the outcome is unknown, in which case the caller must
+    /// resend.
     async fn try_send(&mut self, message: &DemoMessage) -> Option<Reply> {
         if self.connection.is_none() {
             let stream = TcpStream::connect(self.address).await.ok()?;

@@ -1,7 +1,7 @@
-//! Follows every message and prints its result.
+//! Tracks every message of the HL7 demo and prints its outcome.
 //!
-//! The cluster's watch tells what became of each sequence for each laboratory, whichever node leads. The laboratories
-//! tell when a message arrived, which gives the times of delivery.
+//! The cluster's watch stream reports the outcome of each sequence for each laboratory, across leader changes. The
+//! laboratories report when each message arrived, which gives the delivery latencies.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -19,84 +19,86 @@ use super::messages::{DemoMessage, Messages};
 use super::routing::LABS;
 use crate::stages::DEMO_STAGES;
 
-/// Time without any event after which the demonstration gives up. Longer than the hospital waits for an answer.
+/// The demo fails if no event arrives for this long. Exceeds the time for which the hospital retries a message.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
 
-/// An event of a message. `index` is the index of the interface, and `lab` that of the laboratory.
+/// Something that happened to a message during the demo. In the variants, `index` identifies the interface, `lab` the
+/// laboratory, and `place` the message's position among those sent on the interface.
 #[derive(Debug)]
 pub enum Event {
-    /// The hospital sent it.
+    /// The hospital sent the message.
     Sent {
         index: usize,
         place: usize,
         at: Instant,
     },
-    /// The gateway replied.
+    /// The gateway replied to the hospital.
     Answered {
         index: usize,
         place: usize,
         at: Instant,
         reply: Reply,
     },
-    /// A worker is about to report that a stage is done.
+    /// A worker is about to report that the message has completed a stage.
     Worked {
         index: usize,
         id: Uuid,
         sequence: u64,
         stage: usize,
     },
-    /// A worker crashed on it.
+    /// A worker crashed while processing the message.
     Crashed {
         index: usize,
         id: Uuid,
         sequence: u64,
         worker: String,
     },
-    /// A laboratory received it.
+    /// A laboratory received the message.
     Arrived {
         index: usize,
         lab: usize,
         id: Uuid,
         at: Instant,
     },
-    /// The cluster reported what became of it.
+    /// The cluster's watch stream reported an event, such as a delivery or a skip.
     Reported(WatchEvent),
-    /// Nothing is left to do, and the cluster has reported, or will report, so many outcomes.
+    /// Every message has been delivered or skipped. `outcomes` is the total number of deliveries and skips that the
+    /// watch stream reports, some of which may still be in flight.
     End { outcomes: u64 },
 }
 
-/// Observations of the whole run.
+/// The outcomes and latencies observed during the whole run.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// Observations by interface.
+    /// The observations for each interface, in the order of `INTERFACES`.
     pub interfaces: [SeenInterface; INTERFACES.len()],
-    /// Times from sending to a laboratory.
+    /// Latency of each delivery, from the hospital's send to the arrival at a laboratory.
     pub from_sent: Vec<Duration>,
-    /// Times from the gateway's acknowledgement to a laboratory.
+    /// Latency of each delivery, from the gateway's acknowledgment to the arrival at a laboratory.
     pub from_accepted: Vec<Duration>,
 }
 
-/// Observations on one interface.
+/// The outcomes observed on one interface.
 #[derive(Debug, Default)]
 pub struct SeenInterface {
-    /// For each laboratory, what became of the sequences that were meant for it.
+    /// For each laboratory, the outcome of every sequence that was routed to it, keyed by sequence.
     pub fates: [BTreeMap<u64, Fate>; LABS.len()],
-    /// Number of messages that were through their stages before an earlier one was.
+    /// Number of messages that finished their stages while an earlier message was still being processed.
     pub early: u64,
 }
 
-/// What became of a sequence for a laboratory.
+/// Whether a sequence was delivered to one laboratory or skipped, and which message it carried.
 #[derive(Clone, Copy, Debug)]
 pub struct Fate {
     /// Id under which the hospital sent the message.
     pub id: Uuid,
     /// The message's first sequence.
     pub origin: u64,
-    /// Reason why it was skipped; `None` if it was delivered.
+    /// Why the message was skipped; `None` if it was delivered.
     pub skipped: Option<SkipReason>,
 }
 
-/// Follows the messages of all interfaces.
+/// Consumes the demo's events, prints each message's progress, and collects the observations for the final report.
 pub struct Follower<'a> {
     interfaces: Vec<FollowedInterface<'a>>,
     admin: &'a Admin,
@@ -104,9 +106,10 @@ pub struct Follower<'a> {
     seen: Seen,
     /// Number of outcomes reported so far, one for each sequence and laboratory.
     reported: u64,
-    /// Their final number, once it is known.
+    /// The final value of `reported`; `None` until the `End` event announces it.
     expected: Option<u64>,
-    /// Number of sequences with an outcome; `total` is the number of messages.
+    /// Number of sequences with an outcome for at least one laboratory. The progress display shows it against `total`,
+    /// the number of messages.
     done: u64,
     total: u64,
 }
@@ -116,11 +119,11 @@ struct FollowedInterface<'a> {
     messages: &'a [DemoMessage],
     by_id: HashMap<Uuid, usize>,
     tracks: Vec<MessageTrack>,
-    /// Number of completed stages, by sequence.
+    /// Number of stages that each message has completed, keyed by sequence.
     stages_done: HashMap<u64, usize>,
-    /// Sequences after `head` that need no more work.
+    /// Sequences after `head` that have finished their stages or were skipped.
     finished: BTreeSet<u64>,
-    /// The first sequence that needs work.
+    /// The lowest sequence that has not finished its stages.
     head: u64,
 }
 
@@ -132,7 +135,7 @@ struct MessageTrack {
 }
 
 impl<'a> Follower<'a> {
-    /// Creates a follower of the messages that will be sent.
+    /// Creates a follower for the messages that the hospital is going to send.
     pub fn new(messages: &'a Messages, admin: &'a Admin, screen: &'a Screen) -> Self {
         let interfaces = INTERFACES
             .iter()
@@ -150,7 +153,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Follows until everything is reported that [`Event::End`] announces.
+    /// Handles events until the cluster has reported as many outcomes as [`DemoEvent::End`] announced.
     pub async fn run(mut self, mut events: UnboundedReceiver<Event>) -> Result<Seen> {
         while self.expected != Some(self.reported) {
             let event = timeout(SILENCE_MAX, events.recv()).await.ok().flatten();
@@ -232,7 +235,7 @@ impl<'a> Follower<'a> {
 
     fn arrived(&mut self, index: usize, lab: usize, id: Uuid, at: Instant) {
         let interface = &mut self.interfaces[index];
-        // The report finds what was never sent.
+        // Ignore a message that the hospital never sent. The final report counts it as unexpected.
         let Some(&place) = interface.by_id.get(&id) else {
             return;
         };
@@ -247,12 +250,13 @@ impl<'a> Follower<'a> {
         track.arrived[lab] = Some(at);
         let since = |then: Instant| at.saturating_duration_since(then);
         self.seen.from_sent.extend(track.sent.map(since));
-        // The laboratory may have it before the hospital has its acknowledgement.
+        // The laboratory may receive the message before the hospital receives the acknowledgment. That counts as zero
+        // latency.
         let accepted = track.accepted.map_or(Duration::ZERO, since);
         self.seen.from_accepted.push(accepted);
     }
 
-    /// Records what became of a sequence for a laboratory.
+    /// Records and prints a delivery or skip that the watch stream reported. Ignores other kinds of event.
     async fn record(&mut self, event: &WatchEvent) -> Result<()> {
         let skipped = match event.kind() {
             WatchEventKind::Delivered => None,
@@ -276,7 +280,7 @@ impl<'a> Follower<'a> {
         let fates = &mut self.seen.interfaces[index].fates;
         let is_first = fates.iter().all(|fates| !fates.contains_key(&sequence));
         if fates[lab].insert(sequence, fate).is_some() {
-            // A watch that goes on at another node may report something twice.
+            // A watch that resumes on another node may report an event twice.
             return Ok(());
         }
         self.reported += 1;
@@ -295,7 +299,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Names the laboratory that has a message, and says how long that took.
+    /// Formats the laboratory's name and the message's latency from send to arrival.
     fn delivery_text(&self, index: usize, lab: usize, id: Uuid) -> String {
         let interface = &self.interfaces[index];
         let track = interface
@@ -309,7 +313,7 @@ impl<'a> Follower<'a> {
         format!("{}, {:.1} ms", LABS[lab], took.as_secs_f64() * 1e3)
     }
 
-    /// Says why a sequence was skipped, and whether the message is kept.
+    /// Formats the reason why a sequence was skipped, and whether the message is now a dead letter.
     async fn skip_text(&self, event: &WatchEvent) -> Result<String> {
         if event.reason() == SkipReason::HeldKey {
             return Ok("held: an earlier order for the same patient failed".to_owned());
@@ -322,7 +326,8 @@ impl<'a> Follower<'a> {
             format!("asking why #{sequence} of {interface} was skipped")
         })?;
         let mut events = message.events.iter().rev();
-        // An operator may have decided about it since.
+        // Find the latest failure. A redrive by an operator may have followed it and may have a reason too, so skip
+        // redrives.
         let failure = events
             .find(|event| !event.reason.is_empty() && event.kind() != MessageEventKind::Redriven);
         let reason = failure.map(|event| format!("{}: {}", event.place, event.reason));
@@ -362,7 +367,8 @@ impl<'a> FollowedInterface<'a> {
         }
     }
 
-    /// Records that a sequence needs no more work; returns false if that was known (a stage may run twice).
+    /// Records that a sequence needs no more processing, and advances `head`. Returns false if the sequence was already
+    /// recorded, which happens when a stage runs twice.
     fn finish(&mut self, sequence: u64) -> bool {
         if sequence < self.head || !self.finished.insert(sequence) {
             return false;

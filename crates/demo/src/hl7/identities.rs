@@ -1,4 +1,5 @@
-//! The identities and certificates of the demo's participants. With `--secure` each has only the roles that it needs.
+//! The identities and certificates of the demo's participants. With `--secure`, each participant has only the roles
+//! that it needs.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::stages::DEMO_STAGES;
 
 /// The identity that corrects failed orders.
 pub const OPERATOR: &str = "cert:on-call";
-/// The identity that follows the messages, and may not see their contents.
+/// The identity that watches the messages' progress, and may not read their contents.
 pub const VIEWER: &str = "token:dashboard";
 /// The identity that may read contents and the whole audit trail.
 pub const READER: &str = "token:privacy-officer";
@@ -26,27 +27,28 @@ pub const GATEWAY_HOST: &str = "127.0.0.1";
 
 const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
 
-/// A client of the cluster for each participant.
+/// A cluster client for each participant of the demo, carrying that participant's credentials.
 pub struct Identities {
     pub gateway: Cluster,
-    /// By stage, one for each of its workers.
+    /// The workers' clients, indexed by stage and then by worker.
     pub workers: Vec<Vec<Cluster>>,
     pub operator: Cluster,
     pub viewer: Cluster,
     pub reader: Cluster,
-    /// `None` without `--secure`.
+    /// The TLS settings of the MLLP connections; `None` without `--secure`.
     pub mllp: Option<MllpTls>,
 }
 
 /// TLS settings for both ends of every MLLP connection.
 pub struct MllpTls {
-    /// The hospital presents a client certificate from the CA.
+    /// The hospital's settings, with a client certificate issued by the cluster's CA.
     pub hospital: Settings,
-    /// The gateway's listeners require one.
+    /// The settings of the gateway's listeners, which require a client certificate.
     pub listen: Settings,
-    /// For each laboratory, the gateway's settings, which pin the laboratory's certificate.
+    /// The gateway's settings for connecting to each laboratory. They pin that laboratory's certificate.
     pub send: Vec<Settings>,
-    /// Each laboratory has a self-signed certificate, and requires the gateway's.
+    /// The settings of each laboratory's listener, which presents a self-signed certificate and requires the gateway's
+    /// client certificate.
     pub labs: Vec<Settings>,
 }
 
@@ -140,7 +142,8 @@ impl MllpTls {
     }
 }
 
-/// The grants of the gateway and of the operator, who needs `reader` as well to edit a message.
+/// Returns the role grants of the gateway and of the operator. The operator also needs the `reader` role to edit a
+/// message.
 fn certificate_grants() -> Vec<RoleGrant> {
     let mut grants = Vec::from(INTERFACES.map(|(name, _)| grant(GATEWAY, Role::Producer, name)));
     grants.extend(LABS.map(|lab| RoleGrant {
@@ -162,7 +165,7 @@ fn grant(identity: &str, role: Role, prefix: &str) -> RoleGrant {
     }
 }
 
-/// An identity without its `token:` or `cert:`.
+/// Strips the `token:` or `cert:` prefix from an identity.
 fn name_of(identity: &str) -> &str {
     identity.split_once(':').map_or(identity, |(_, name)| name)
 }

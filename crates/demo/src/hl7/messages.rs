@@ -1,4 +1,4 @@
-//! Messages of the demonstration: generated orders and admissions, or the user's files.
+//! The messages that the HL7 demo sends: generated orders and admissions, or the user's files.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -14,37 +14,37 @@ use super::routing::FACILITIES;
 use super::{Args, INTENSIVE, INTERFACES, SURGERY, WARDS};
 use crate::orders::OrderGenerator;
 
-/// One in this many generated messages admits a patient.
+/// One in this many generated messages is a patient admission instead of an order.
 const ADMISSION_EVERY: usize = 5;
-/// One in this many orders of the first interface is incomplete, so that there is something to tell its sender.
+/// One in this many messages of the first interface is an incomplete order, to show a refusal reaching the sender.
 const INCOMPLETE_EVERY: usize = 12;
-/// The patient whose orders on the wards wait for one another.
+/// Id of the patient whose first order on the `wards` interface fails, which parks that patient's later orders.
 const PATIENT: u32 = 4711;
-/// Beginning of an order's ORC segment; the same without the order control, which `validate` rejects; and the same with
-/// a ward's own code, which passes `validate` and fails in `enrich`.
+/// The beginning of a valid order's ORC segment. `INCOMPLETE` lacks the order control code, so the stage `validate`
+/// rejects the order. `LOCAL_CODE` has a ward's nonstandard code, which passes `validate` and fails in `enrich`.
 const COMPLETE: &str = "\rORC|NW|";
 const INCOMPLETE: &str = "\rORC||";
 const LOCAL_CODE: &str = "\rORC|NEW|";
 
-/// One message to be sent.
+/// An HL7 message that the demo's hospital sends, with the header fields that the demo displays and checks.
 #[derive(Clone)]
 pub struct DemoMessage {
-    /// Label if it has no control id: a file's name.
+    /// Names the message in output and errors: the file name, or the control id of a generated message.
     pub label: String,
-    /// Message id; `None` if its header can't be read.
+    /// Ordo's message id, derived from the HL7 header; `None` if the header can't be parsed.
     pub id: Option<Uuid>,
-    /// MSH-10, by which the laboratories know it.
+    /// The HL7 control id (MSH-10), by which the laboratories identify the message.
     pub control_id: String,
-    /// Control id for people: printable, and no longer than a column.
+    /// The control id for display: printable characters only, truncated to fit a column.
     pub shown: String,
-    /// MSH-9.
+    /// The HL7 message type (MSH-9).
     pub message_type: String,
-    /// The message.
+    /// The raw HL7 message.
     pub payload: Bytes,
 }
 
 impl DemoMessage {
-    /// Reads the header of a message, as far as that is possible.
+    /// Creates a message from its payload. Header fields that can't be parsed are left empty.
     pub fn new(label: String, payload: Bytes) -> Self {
         let msh = Msh::scan(&payload).ok();
         let control_id = msh
@@ -62,7 +62,7 @@ impl DemoMessage {
         }
     }
 
-    /// The patient's identifier (PID-3.1); empty if there is none.
+    /// Returns the patient's identifier (PID-3.1), or an empty vector if there is none.
     pub fn patient(&self) -> Vec<u8> {
         let message = Message::read(&self.payload).ok();
         let identifier = message.and_then(|message| message.field("PID", 3));
@@ -70,30 +70,31 @@ impl DemoMessage {
     }
 }
 
-/// Everything that the hospital sends.
+/// All messages that the demo's hospital sends.
 pub struct Messages {
-    /// By interface, in the order of sending.
+    /// The messages of each interface, in sending order.
     pub by_interface: [Vec<DemoMessage>; INTERFACES.len()],
-    /// Orders that something happens to; only generated ones have that.
+    /// The orders that are scripted to fail. `None` for the user's files, with `--no-faults`, or if there are too few
+    /// messages.
     story: Option<Story>,
-    /// True if the interfaces get the safe preset and keys. Any number of the user's files may be invalid on purpose, and
-    /// nobody would be there to say so.
+    /// True if the interfaces use the safe preset and patient keys. False for the user's files: any number of them may
+    /// be invalid on purpose, and no operator is present to resolve the resulting holds.
     pub are_safe: bool,
 }
 
-/// Places of the orders that something happens to, on their interfaces.
+/// Positions, within their interfaces, of the orders that are scripted to fail.
 #[derive(Clone, Copy)]
 struct Story {
-    /// On [`INTENSIVE`]: no worker survives it.
+    /// Position on [`INTENSIVE`] of the poison order, which crashes every worker that enriches it.
     deadly: usize,
-    /// On [`SURGERY`]: it has a local code, and everything behind it waits.
+    /// Position on [`SURGERY`] of an order that fails in `enrich` and holds all later messages.
     blocking: usize,
-    /// On [`WARDS`]: the orders of one patient. The first has a local code, and the others wait.
+    /// Positions on [`WARDS`] of three orders for one patient. The first fails in `enrich`, which parks the other two.
     patient: [usize; 3],
 }
 
 impl Story {
-    /// Chooses the places among so many messages of each interface; `None` if they are too few.
+    /// Chooses the positions for interfaces that have `messages` messages each. Returns `None` for fewer than 10.
     fn among(messages: usize) -> Option<Self> {
         let middle = messages / 2;
         (messages >= 10).then_some(Self {
@@ -105,7 +106,7 @@ impl Story {
 }
 
 impl Messages {
-    /// Generates or reads the messages that the arguments ask for.
+    /// Generates the messages or reads them from files, as the command line specifies.
     pub fn of(args: &Args) -> Result<Self> {
         let files = match &args.dir {
             Some(directory) => files_of(directory)?.into(),
@@ -165,23 +166,25 @@ impl Messages {
         }
     }
 
-    /// Returns true if something happens to some of the orders: a worker's crash, an outage, a held interface, and a held key.
+    /// Returns true if the run includes the scripted failures: a worker crash, a stage outage, a held interface and a
+    /// held key.
     pub fn have_story(&self) -> bool {
         self.story.is_some()
     }
 
-    /// Id of the order that no worker survives.
+    /// Returns the id of the poison order, which crashes every worker that enriches it, if the run has one.
     pub fn deadly(&self) -> Option<Uuid> {
         self.by_interface[INTENSIVE][self.story?.deadly].id
     }
 
-    /// Number of all messages.
+    /// Returns the total number of messages on all interfaces.
     pub fn count(&self) -> u64 {
         self.by_interface.iter().flatten().count() as u64
     }
 }
 
-/// The beginning of an order's ORC segment, if it is wrong.
+/// Returns the faulty beginning of the ORC segment for the message at position `place` of interface `index`, or `None`
+/// if that message is to be valid.
 fn flaw_of(index: usize, place: usize, story: Option<Story>) -> Option<&'static str> {
     match (index, story) {
         (0, _) if (place + 1).is_multiple_of(INCOMPLETE_EVERY) => Some(INCOMPLETE),
@@ -191,12 +194,12 @@ fn flaw_of(index: usize, place: usize, story: Option<Story>) -> Option<&'static 
     }
 }
 
-/// Returns true if an order has a ward's own order control.
+/// Returns true if the order control field (ORC-1) has a ward's nonstandard code.
 pub fn has_local_code(payload: &[u8]) -> bool {
     String::from_utf8_lossy(payload).contains(LOCAL_CODE)
 }
 
-/// Replaces a ward's own order control with HL7's, as an operator would who has asked the ward.
+/// Replaces a ward's nonstandard order control code with the standard one, as an operator would after asking the ward.
 pub fn completed(payload: &[u8]) -> Bytes {
     replaced(payload, LOCAL_CODE, COMPLETE)
 }
@@ -216,14 +219,15 @@ fn read(path: &Path) -> Result<DemoMessage> {
     Ok(DemoMessage::new(label, payload.into()))
 }
 
-/// Counts the messages with the same content as an earlier one: the same bytes apart from MSH-7 and MSH-10. A
-/// laboratory can't tell them from duplicates made on the way.
+/// Counts the messages whose bytes equal those of an earlier message, apart from the timestamp (MSH-7) and the control
+/// id (MSH-10). A laboratory can't tell such messages from duplicates that arose in transit.
 pub fn same_effects<'a>(messages: impl Iterator<Item = &'a DemoMessage>) -> u64 {
     let mut seen = HashSet::new();
     let repeated = messages.filter(|message| !seen.insert(effect(&message.payload)));
     repeated.count() as u64
 }
 
+/// Returns the parts of a message that define its content: the header fields except MSH-7 and MSH-10, and the body.
 fn effect(payload: &[u8]) -> Vec<Vec<u8>> {
     let Ok(msh) = Msh::scan(payload) else {
         return vec![payload.to_vec()];

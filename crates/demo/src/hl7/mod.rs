@@ -1,10 +1,14 @@
 //! `ordo demo hl7`: shows what Ordo is for, on one machine and in half a minute.
 //!
-//! It runs three real node processes, an MLLP gateway, two workers for each stage and two simulated laboratories.
-//! Orders go in on four interfaces, and invalid ones are refused to their senders. Much goes wrong: the leader is killed, a laboratory goes away for a while,
-//! a stage fails for every message until its service is back, workers crash on one order, and two others hold back those
-//! behind them until an operator has corrected them. In the end the laboratories' records are compared with what the
-//! cluster says of every sequence.
+//! The demo runs three real node processes, an MLLP gateway, two workers for each stage and two simulated laboratories.
+//! Orders arrive on four interfaces, and invalid orders are refused to their senders. Several faults are injected:
+//! - The leader is killed.
+//! - A laboratory is down for a few seconds.
+//! - A stage fails for every message until the service behind it recovers.
+//! - One order crashes the workers.
+//! - Two orders fail and hold back later orders until an operator corrects them.
+//!
+//! At the end, the laboratories' records are compared with the outcome that the cluster reports for every sequence.
 
 mod faults;
 mod feed;
@@ -37,19 +41,18 @@ use super::screen::Screen;
 use messages::Messages;
 use report::Report;
 
-/// Interfaces of the demonstration, one for each system that orders: their names, and the prefixes of the generated
-/// messages' control ids.
+/// The demo's interfaces, one for each ordering system, as (name, prefix of the generated control ids).
 pub const INTERFACES: [(&str, &str); 4] = [
     ("emergency", "EMR"),
     ("intensive", "ICU"),
     ("surgery", "SUR"),
     ("wards", "WRD"),
 ];
-/// Index of the interface with an order on which workers crash.
+/// Index of the interface with the order that crashes workers.
 const INTENSIVE: usize = 1;
-/// Index of the interface on which everything waits behind an order that failed.
+/// Index of the interface on which a failed order holds all later messages.
 const SURGERY: usize = 2;
-/// Index of the interface on which orders of the same patient do, until an operator corrects it.
+/// Index of the interface on which a failed order holds the same patient's later orders until an operator corrects it.
 const WARDS: usize = 3;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -87,7 +90,7 @@ fn rate(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Runs the demonstration. The exit status is 0 only if nothing was out of order, lost or duplicated in effect.
+/// Runs the demo. The exit status is 0 only if no message was reordered, lost or filed twice.
 pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let output = Output::new(global.output);
@@ -144,7 +147,7 @@ fn show(report: &Report, output: Output, args: &Args) -> Result<()> {
     output::line(&report.text(args.no_faults))
 }
 
-/// Leaves the nodes running, and prints what to do with them.
+/// Leaves the nodes running (`--keep`), and prints how to use and stop them.
 fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> {
     let addresses = nodes.addresses().join(",");
     let admin = nodes.security().map(|security| security.admin().clone());

@@ -1,4 +1,5 @@
-//! The operator on duty: finds what waits for a decision, and corrects it, as `ordo held` and `ordo resolve` would do it.
+//! The demo's simulated operator, who finds held orders and corrects them with the calls behind `ordo held` and
+//! `ordo resolve`.
 
 use std::time::Duration;
 
@@ -12,24 +13,25 @@ use tokio::time::sleep;
 use super::super::screen::Screen;
 use super::messages::completed;
 
-/// Time after the last answer to the hospital by which everything is held that ever will be.
+/// How long to wait for a hold to appear after the hospital has received its last reply.
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Decides about orders that failed.
+/// A simulated operator who corrects failed orders.
 pub struct Operator<'a> {
     pub admin: &'a Admin,
     pub screen: &'a Screen,
-    /// Number of answered messages so far; `total` is the final number.
+    /// Number of messages that the gateway has replied to so far. Reaches `total` at the end of the run.
     pub answered: watch::Receiver<u64>,
     pub total: u64,
 }
 
 impl Operator<'_> {
-    /// Waits until at least `behind` messages of an interface wait behind one that failed, and corrects that one.
+    /// Waits until at least `behind` messages of the interface are held behind a failed order, and then corrects that
+    /// order.
     pub async fn correct(&self, interface: &str, behind: u64) -> Result<()> {
         let too_late = async {
-            // The hospital ends early only with an error of its own.
+            // This wait fails only if the hospital stopped early, in which case the hospital reports its own error.
             let _ = self
                 .answered
                 .clone()
@@ -49,8 +51,8 @@ impl Operator<'_> {
             let held = self.admin.all_held(interface).await?;
             match held.into_iter().find(|held| held.behind >= behind) {
                 Some(held) => match self.decide(&held).await {
-                    // The leader was killed before it answered. A decision names what it is about, so it counts once,
-                    // however often it is made.
+                    // The leader was killed before it replied. Retrying is safe: a decision names the turn or
+                    // generation of the hold, so it takes effect at most once.
                     Err(CallError::OutcomeUnknown(_)) => has_decided = true,
                     done => return Ok(done?),
                 },
@@ -138,7 +140,7 @@ impl Operator<'_> {
     }
 }
 
-/// The `ordo resolve` command that the demo shows for correcting a held message or key.
+/// Formats the `ordo resolve` command that the demo shows for correcting a held message or key.
 pub fn resolve_command(held: &Held) -> String {
     let decision = if held.key.is_empty() {
         format!("{} edit --turn {}", held.sequence, held.turn)

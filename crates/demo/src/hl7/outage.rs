@@ -1,4 +1,5 @@
-//! An outage that nobody reports as one: the workers of a stage answer `retry`, as a handler does that simply throws.
+//! A stage outage that Ordo has to detect by itself: the workers only report `retry`, as they do when a handler throws
+//! an exception.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -11,36 +12,38 @@ use tokio::time::sleep;
 use super::super::screen::Screen;
 use super::follower::Seen;
 
-/// The reason that the workers give.
+/// The failure reason that the workers report during the outage.
 pub const ERROR: &str = "the routing directory answered HTTP 500";
-/// Calls hang until so many messages have made one, and then fail together. So the breaker opens before a message has used
-/// its attempts, at any rate: it needs five messages, and the operator's three requeued ones may not count.
+/// During the outage, calls hang until this many messages have called, and then all fail together. This opens the
+/// circuit breaker before any message has used up its attempts, whatever the message rate. The breaker needs five
+/// messages, and the three that the operator requeues may not count.
 const HANGING: usize = 8;
-/// Longer than the two backoffs, of at most 1 s and 2 s, after which a message would fail without the breaker.
+/// Duration of the outage. Longer than the two backoffs (at most 1 s and 2 s) after which a message would fail
+/// permanently without the circuit breaker.
 const DOWN: Duration = Duration::from_millis(3_500);
 
-/// The service that the stage `route` asks.
+/// A simulated service that the stage `route` calls for every message, and that has one outage.
 #[derive(Clone)]
 pub struct Directory(watch::Sender<Calls>);
 
 #[derive(Default)]
 struct Calls {
-    /// Messages that it serves before it breaks; `None` if it never does, or is repaired.
+    /// Number of messages served before the outage begins; `None` if there is no outage, or once it is over.
     breaks_after: Option<usize>,
     served: HashSet<Uuid>,
     refused: HashSet<Uuid>,
 }
 
-/// What became of the messages that met the outage.
+/// How many messages were affected by the stage outage, and how many of them failed.
 #[derive(Debug, Serialize)]
 pub struct StageOutage {
     pub messages: usize,
-    /// Those that failed for good, which none may.
+    /// Number of affected messages that failed permanently. The demo's check requires zero.
     pub failed: usize,
 }
 
 impl Directory {
-    /// Creates one that breaks after so many messages.
+    /// Creates a directory whose outage begins after `breaks_after` messages, or never for `None`.
     pub fn new(breaks_after: Option<usize>) -> Self {
         Self(watch::Sender::new(Calls {
             breaks_after,
@@ -48,7 +51,7 @@ impl Directory {
         }))
     }
 
-    /// Makes the call for a message, and returns true if it succeeds.
+    /// Calls the service for message `id`, and returns true if the call succeeds.
     pub async fn call(&self, id: Uuid) -> bool {
         let is_refused = self.0.send_if_modified(|calls| {
             let Some(most) = calls.breaks_after else {
@@ -70,11 +73,12 @@ impl Directory {
 
     async fn wait_until_failing(&self) {
         let mut calls = self.0.subscribe();
-        // It cannot fail while this sender lives.
+        // The wait cannot fail, because `self` holds the channel's sender.
         let _ = calls.wait_for(|calls| calls.refused.len() >= HANGING).await;
     }
 
-    /// Announces the outage, and ends it. Nobody tells the cluster of either.
+    /// Waits for the outage to begin, announces it on the screen, and ends it after `OUTAGE_DURATION`. The cluster is
+    /// not notified of the beginning or the end.
     pub async fn play(&self, screen: &Screen) {
         self.wait_until_failing().await;
         screen.note(&format!(
@@ -88,7 +92,8 @@ impl Directory {
         ));
     }
 
-    /// Looks up the outcomes of the messages that it refused; `None` if it never broke.
+    /// Counts the messages whose calls failed, and how many of them failed permanently. Returns `None` if there was no
+    /// outage.
     pub fn outage(&self, seen: &Seen) -> Option<StageOutage> {
         let refused = &self.0.borrow().refused;
         let mut failed = refused.clone();
@@ -97,7 +102,8 @@ impl Directory {
             .iter()
             .flat_map(|interface| interface.fates.iter().flatten());
         for (_, fate) in fates {
-            // One that is parked behind an invalid order of its patient has passed the stage too.
+            // A message that was parked behind a failed order of the same patient has passed the stage too, and does
+            // not count as failed.
             if matches!(fate.skipped, None | Some(SkipReason::HeldKey)) {
                 failed.remove(&fate.id);
             }

@@ -1,5 +1,5 @@
-//! Everything in the demonstration besides the nodes: workers, the gateway and the laboratories. Only the first two are
-//! clients of the cluster.
+//! The demo's participants other than the nodes: the workers, the gateway and the laboratories. The workers and the
+//! gateway are clients of the cluster; the laboratories only speak MLLP.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -28,32 +28,32 @@ use super::{Args, INTERFACES, SURGERY};
 use crate::lab::{Lab, LabAnswer, LabConfig};
 use crate::stages::DEMO_STAGES;
 
-/// Time for which an order that failed holds the others, if nobody decides before.
+/// How long a failed order holds later messages, unless an operator resolves it sooner.
 const HOLD_MS: u64 = 10 * 60 * 1_000;
-/// Field by which orders belong together.
+/// The HL7 field with the patient id, which serves as the message key.
 const PATIENT_FIELD: &str = "PID-3.1";
 /// The stage whose rejections are final.
 const VALIDATE: &str = DEMO_STAGES[0];
-/// Shortest and longest pause before the gateway tries a laboratory again.
+/// Minimum backoff before the gateway retries a laboratory. `PAUSE_MAX` is the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Time limit for the gateway to get its grants.
+/// Timeout for the gateway to obtain the grants of all destinations.
 const GRANT_MAX: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// All participants except the nodes.
+/// The running laboratories, gateway and workers of the demo.
 pub struct Participants {
-    /// The laboratories, each with an address for every interface.
+    /// The laboratories, each with one listener per interface.
     pub labs: [Vec<Lab>; LABS.len()],
     gateway: Gateway,
-    /// A task for each worker.
+    /// The tasks that run the workers, one for each worker.
     pub workers: JoinSet<Result<()>>,
     stop_workers: CancellationToken,
 }
 
 impl Participants {
-    /// Opens the laboratories and the gateway, and starts the workers.
+    /// Starts the laboratories, the gateway and the workers, and waits until the gateway holds every grant.
     pub async fn start(
         identities: &Identities,
         admin: &Admin,
@@ -102,7 +102,7 @@ impl Participants {
         })
     }
 
-    /// Addresses at which the gateway takes each interface's messages.
+    /// Returns the gateway's listening address for each interface.
     pub fn endpoints(&self) -> Vec<SocketAddr> {
         self.gateway.listening().to_vec()
     }
@@ -130,12 +130,15 @@ pub async fn create_interfaces(admin: &Admin, messages: &Messages) -> Result<()>
     Ok(())
 }
 
-/// The fields by which an order is found and listed: control id, message type and patient.
+/// The HL7 fields that become message headers, for searching and listing orders: control id, message type and patient
+/// id.
 const HEADER_FIELDS: [&str; 3] = ["MSH-10", "MSH-9", PATIENT_FIELD];
-/// Time for which delivered orders can be read, searched and resent without the safe preset.
+/// How long the payloads of delivered orders are kept for reading, searching and resending, unless the safe preset
+/// applies.
 const KEEP_PAYLOAD_HOURS: u32 = 24;
 
-/// With a story, one interface waits for an operator if an order fails, and on the others only the orders of its patient do.
+/// Builds the configuration of interface `index`. In a run with scripted failures, a failed order holds the whole
+/// `surgery` interface; on the other interfaces it holds only the same patient's orders.
 fn interface_config(index: usize, messages: &Messages) -> proto::InterfaceConfig {
     let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
         name: stage.to_owned(),
@@ -169,7 +172,8 @@ fn interface_config(index: usize, messages: &Messages) -> proto::InterfaceConfig
     }
 }
 
-/// Waits until the gateway holds every interface's grants, so that the first delivery is as fast as the others.
+/// Waits until the gateway holds the grant of every destination, so that the first delivery's latency does not include
+/// that wait.
 async fn wait_for_consumers(admin: &Admin) -> Result<()> {
     let granted = async {
         for (name, _) in INTERFACES {
@@ -201,7 +205,7 @@ fn gateway_config(
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
         tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
-        // Without faults, the demonstration measures the time from a message's acceptance to its delivery.
+        // With `--no-faults`, reply at once, because that run measures the latency from acceptance to delivery.
         reply_after: (messages.are_safe && !args.no_faults).then(|| ReplyAfter::new(VALIDATE)),
         ..ListenConfig::new(free, name)
     });
@@ -258,7 +262,7 @@ async fn open_lab(
     opened.answer_with(move |message| {
         let at = Instant::now();
         if let Ok(id) = Msh::scan(message.payload).and_then(|msh| msh.message_id()) {
-            // Nobody listens once the demonstration is over.
+            // Sending fails only after the demo has ended and dropped the receiver.
             let _ = events.send(Event::Arrived { index, lab, id, at });
         }
         LabAnswer::Accept

@@ -1,4 +1,5 @@
-//! Compares what Ordo says of every sequence with what the laboratories have filed.
+//! The HL7 demo's final check: compares the outcome that Ordo reports for every sequence with what the laboratories
+//! filed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Write;
@@ -22,63 +23,64 @@ use crate::lab::Lab;
 #[derive(Debug, Serialize)]
 pub struct Report {
     clean: bool,
-    /// One for each interface.
+    /// The sender's counts for each interface.
     hospital: Vec<Hospital>,
-    /// One for each interface and laboratory.
+    /// The delivery counts for each pair of interface and laboratory.
     labs: Vec<Account>,
     problems: Vec<String>,
-    /// Times from sending to a laboratory, at the MLLP edges.
+    /// Latency from the hospital's send to the arrival at a laboratory, measured at the two MLLP endpoints.
     from_sent: Option<Latency>,
-    /// Times from the gateway's acknowledgement to a laboratory.
+    /// Latency from the gateway's acknowledgment to the arrival at a laboratory.
     from_accepted: Option<Latency>,
     faults: Option<Faults>,
     stage_outage: Option<StageOutage>,
-    /// Only with `--secure`.
+    /// The results of the security steps; `None` without `--secure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityReport>,
 }
 
-/// Everything known of one interface.
+/// The inputs to the final check of one interface.
 pub struct Evidence<'a> {
     /// Messages that the hospital sent.
     pub messages: &'a [DemoMessage],
-    /// Answers that it got.
+    /// How the gateway replied to the hospital's messages.
     pub fed: &'a Fed,
-    /// Observations while they were under way.
+    /// The outcomes observed while the messages were processed and delivered.
     pub seen: &'a SeenInterface,
-    /// The interface in the end.
+    /// The interface's state at the end of the run.
     pub state: &'a Interface,
-    /// Only the messages of each patient have to be in order, not all of them.
+    /// True if order is required only among the messages of each patient, and not across the whole interface.
     pub by_patient: bool,
 }
 
-/// Counts of the sender on one interface.
+/// Counts of the messages that the hospital sent on one interface.
 #[derive(Clone, Debug, Default, Serialize)]
 struct Hospital {
     interface: String,
     sent: u64,
     accepted: u64,
-    /// Accepted, with the same identity as an earlier one.
+    /// Number of accepted messages that had the same id as an earlier message.
     repeated: u64,
     refused: u64,
-    /// Through their stages before an earlier one, for which they waited.
+    /// Number of messages that finished their stages before an earlier message and had to wait for it.
     early: u64,
 }
 
-/// Account of an interface's sequences for one laboratory, by Ordo and by that laboratory.
+/// Ordo's delivery counts for one interface and laboratory, next to that laboratory's own counts.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Account {
     interface: String,
     lab: &'static str,
     sequences: u64,
     delivered: u64,
-    /// Meant for the other laboratory only.
+    /// Number of sequences that were routed only to the other laboratory.
     passed: u64,
-    /// By reason.
+    /// Number of skipped sequences, keyed by skip reason.
     skipped: BTreeMap<String, u64>,
-    /// Delivered, with the MSH-10 of an earlier one of another sender: the laboratory takes them for repetitions.
+    /// Number of delivered messages whose control id (MSH-10) equals that of an earlier message from another sender.
+    /// The laboratory discards these as duplicates.
     same_control_id: u64,
-    /// Messages that the laboratory has filed. The following counts are its own as well.
+    /// Number of messages that the laboratory filed. This count and those below come from the laboratory's records.
     filed: u64,
     repeats_on_the_wire: u64,
     out_of_order: u64,
@@ -98,12 +100,12 @@ pub struct Latency {
 }
 
 impl Latency {
-    /// Summarizes samples; `None` if there are none.
+    /// Computes the distribution of latency samples; `None` if there are none.
     fn of(mut samples: Vec<Duration>) -> Option<Self> {
         samples.sort_unstable();
-        // Rounded to whole microseconds: more digits would only look exact.
+        // Round to whole microseconds, because more digits would be false precision.
         let ms = |duration: &Duration| (duration.as_secs_f64() * 1e6).round() / 1e3;
-        // Smallest sample that is at least as large as this percentage of all.
+        // Nearest-rank percentile: the smallest sample that is at least as large as `percent` percent of all samples.
         let percentile =
             |percent: usize| samples.get((samples.len() * percent).div_ceil(100).saturating_sub(1));
         Some(Self {
@@ -130,7 +132,7 @@ impl Latency {
 }
 
 impl Report {
-    /// Creates a report without any interfaces yet.
+    /// Creates a report with the latencies and faults of a run. `add` then checks each interface.
     pub fn new(
         from_sent: Vec<Duration>,
         from_accepted: Vec<Duration>,
@@ -149,7 +151,7 @@ impl Report {
         }
     }
 
-    /// Adds an interface, with the address of each laboratory that received its messages.
+    /// Checks one interface and adds the results. `labs` yields each laboratory's listener for that interface.
     pub fn add<'a>(&mut self, evidence: &Evidence<'_>, labs: impl Iterator<Item = &'a Lab>) {
         let Evidence {
             fed, seen, state, ..
@@ -171,7 +173,7 @@ impl Report {
         self.clean = self.problems.is_empty();
     }
 
-    /// Adds the outage of a stage, in which no message may have failed.
+    /// Adds the result of the stage outage. Any message that failed permanently in the outage makes the check fail.
     pub fn add_outage(&mut self, outage: StageOutage) {
         let failed = ("failed in the outage", outage.failed as u64, "allowed", 0);
         self.problems.extend(differences("route", &[failed]));
@@ -179,12 +181,12 @@ impl Report {
         self.stage_outage = Some(outage);
     }
 
-    /// Returns true if nothing is out of order, lost or duplicated in effect, and all counts agree.
+    /// Returns true if no message was reordered, lost or filed twice, and all counts agree.
     pub fn is_clean(&self) -> bool {
         self.clean
     }
 
-    /// Formats the report for people.
+    /// Formats the report as human-readable text.
     pub fn text(&self, with_latency: bool) -> String {
         let sum = |count: fn(&Hospital) -> u64| self.hospital.iter().map(count).sum::<u64>();
         let mut text = format!(
@@ -233,7 +235,8 @@ impl Report {
     }
 }
 
-/// Finds accepted messages and sequences whose outcome the cluster never reported.
+/// Returns a description of the problem if the cluster did not report an outcome for every sequence and every stored
+/// message.
 fn unaccounted(evidence: &Evidence<'_>) -> Vec<String> {
     let Evidence {
         fed, seen, state, ..
@@ -260,7 +263,8 @@ fn unaccounted(evidence: &Evidence<'_>) -> Vec<String> {
     )
 }
 
-/// Names the counts that should be equal and are not.
+/// Returns a description, prefixed with `place`, of each pair of counts that differ. A tuple is (label, count, other
+/// label, other count).
 fn differences(place: &str, counts: &[(&str, u64, &str, u64)]) -> Vec<String> {
     let different = counts.iter().filter(|(_, one, _, other)| one != other);
     different
@@ -305,7 +309,7 @@ impl Account {
         }
     }
 
-    /// Names every count that is not as it has to be.
+    /// Returns a description of each count that indicates a failed check.
     fn problems(&self) -> Vec<String> {
         let delivered = self.delivered.saturating_sub(self.same_control_id);
         differences(
@@ -355,9 +359,11 @@ impl Row for Account {
     }
 }
 
-/// Finds the messages that a laboratory has to have: those accepted that were for it, and were not given up.
+/// Returns the messages that a laboratory must have filed: those that were accepted, routed to that laboratory, and not
+/// skipped in the end.
 fn expected<'a>(evidence: &Evidence<'a>, lab: usize) -> Vec<&'a DemoMessage> {
-    // The last outcome counts: what was kept behind a failed order comes again under a later sequence.
+    // Use each message's last outcome, because a message that was parked behind a failed order is delivered later under
+    // a new sequence.
     let fates = evidence.seen.fates[lab].values();
     let last: HashMap<Uuid, &Fate> = fates.map(|fate| (fate.id, fate)).collect();
     let is_wanted = |message: &&DemoMessage| {
@@ -369,10 +375,11 @@ fn expected<'a>(evidence: &Evidence<'a>, lab: usize) -> Vec<&'a DemoMessage> {
     accepted.filter(is_wanted).collect()
 }
 
-/// Counts the messages that were filed after a later one with which they had to be in order.
+/// Counts the messages that were filed out of order, that is, after a message that they had to precede.
 fn disorder(filed: &[String], evidence: &Evidence<'_>) -> u64 {
     let messages = evidence.messages;
-    // Of several messages with the same control id the first one is filed.
+    // A laboratory files only the first of several messages with the same control id. Iterate in reverse so that the
+    // map keeps the first.
     let places = messages.iter().enumerate().rev();
     let places: HashMap<&str, usize> = places
         .map(|(place, message)| (message.control_id.as_str(), place))

@@ -1,16 +1,16 @@
-//! Where messages go: by their type, and by the facility that sends them.
+//! Routes messages to laboratories by message type and sending facility.
 
 use ordo_hl7::msh::Msh;
 
 /// The laboratories, which are the destinations of every interface.
 pub const LABS: [&str; 2] = ["north-lab", "south-lab"];
-/// The facilities that order (MSH-4), each at the place of its laboratory.
+/// The sending facilities (MSH-4). Each is served by the laboratory at the same index of `LABS`.
 pub const FACILITIES: [&str; 2] = ["SAMPLEWICK GENERAL", "FABLEHAVEN CLINIC"];
 
-/// Returns true if a message is for this laboratory, an index of [`LABS`].
+/// Returns true if a message is routed to laboratory `lab`, an index of [`LABS`].
 ///
-/// An order is for the laboratory of the facility that sends it, or for the first if none has that facility. Everything
-/// else, such as an admission, is for both.
+/// An order goes to the laboratory that serves the sending facility, or to the first laboratory if the facility is
+/// unknown. Any other message, such as an admission, goes to both.
 pub fn is_for(lab: usize, message: &[u8]) -> bool {
     let Ok(msh) = Msh::scan(message) else {
         return true;

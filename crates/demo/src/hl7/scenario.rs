@@ -1,4 +1,4 @@
-//! The whole scenario, from three empty nodes to the report.
+//! Runs the HL7 demo's whole scenario, from starting three empty nodes to building the report.
 
 use std::time::Duration;
 
@@ -26,11 +26,11 @@ use super::routing::LABS;
 use super::security::{self, SecurityReport};
 use super::{Args, INTERFACES, SURGERY, WARDS};
 
-/// Time for which nothing may be delivered at the end before the demonstration gives up.
+/// After the last message is sent, the demo fails if deliveries make no progress for this long.
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Runs the scenario on nodes that are configured and not started.
+/// Runs the scenario on nodes that are configured but not yet started.
 pub async fn play(
     args: &Args,
     messages: &Messages,
@@ -55,7 +55,7 @@ pub async fn play(
     let hospital = hospital.transpose()?;
     let (events, happened) = mpsc::unbounded_channel();
     let total = messages.count();
-    // Between the kill of the leader and the laboratory's absence.
+    // The stage outage begins after 2/5 of the messages: between the leader kill (1/3) and the laboratory outage (2/3).
     let directory = Directory::new(messages.have_story().then_some(total as usize * 2 / 5));
     let mut participants =
         Participants::start(&identities, &admin, args, messages, &directory, &events).await?;
@@ -104,7 +104,7 @@ pub async fn play(
     let decisions = async {
         if messages.have_story() {
             let held = operator.correct(INTERFACES[SURGERY].0, 3);
-            // The other orders of the patient.
+            // Wait until the patient's two later orders are parked behind the failed one.
             let held_key = operator.correct(INTERFACES[WARDS].0, 2);
             tokio::try_join!(held, held_key, directory.play(screen).map(Ok))?;
         }
@@ -126,7 +126,7 @@ pub async fn play(
             .flat_map(|interface| &interface.destinations);
         let outcomes = destinations.map(|destination| destination.delivered + destination.skipped);
         let outcomes = outcomes.sum();
-        // The follower lives as long as this future.
+        // Sending cannot fail, because the follower, which holds the receiver, lives as long as this future.
         let _ = events.send(Event::End { outcomes });
         anyhow::Ok((fed, faults, revocation, interfaces))
     };
@@ -170,7 +170,8 @@ fn admin_of(cluster: &Cluster) -> Admin {
     cluster.admin().timeout(Duration::from_secs(30))
 }
 
-/// If the nodes are secure, says who may do what, and returns the error of a call without credentials.
+/// If the nodes are secure, prints each participant's roles, makes a call without credentials, and returns that call's
+/// error. Otherwise returns `None`.
 async fn introduce_security(nodes: &Nodes, screen: &Screen) -> Result<Option<String>> {
     let Some(certificates) = nodes.security() else {
         return Ok(None);
@@ -187,7 +188,7 @@ async fn introduce_security(nodes: &Nodes, screen: &Screen) -> Result<Option<Str
         .map(Some)
 }
 
-/// Says what an order that fails does to the others of its interface.
+/// Describes how a failed order affects the later orders of interface `index`.
 fn failure_text(index: usize, messages: &Messages) -> &'static str {
     match index {
         SURGERY if messages.have_story() => {
@@ -198,12 +199,12 @@ fn failure_text(index: usize, messages: &Messages) -> &'static str {
     }
 }
 
-/// Passes on what the cluster tells of its messages, until it tells nothing any more.
+/// Forwards the events of the cluster's watch stream to the follower until the stream fails, and returns the error.
 async fn pass_on(mut watch: ordo_client::Watch, events: &UnboundedSender<Event>) -> Error {
     loop {
         match watch.next().await {
             Ok(event) => {
-                // Nobody listens once the demonstration is over.
+                // Sending fails only after the demo has ended and dropped the receiver.
                 let _ = events.send(Event::Reported(event));
             }
             Err(error) => {
@@ -213,7 +214,7 @@ async fn pass_on(mut watch: ordo_client::Watch, events: &UnboundedSender<Event>)
     }
 }
 
-/// Waits until every laboratory is done with everything; returns the interfaces as they are then.
+/// Waits until every laboratory's checkpoint has reached the last sequence, and returns the interfaces' final state.
 async fn settle(admin: &Admin) -> Result<Vec<Interface>> {
     let mut before = 0;
     let mut since = Instant::now();

@@ -15,33 +15,34 @@ use super::INTERFACES;
 use super::identities::{OPERATOR, READER, VIEWER};
 use super::workers::{WORKERS_PER_STAGE, worker_name};
 
-/// The stage that loses a worker: the slowest, whose workers are most likely to have a message in flight.
+/// The stage in which one worker's token is revoked. This is the slowest stage, whose workers most likely have a
+/// message in flight.
 const REVOKED_STAGE: &str = "enrich";
 /// Time limit for the revoked worker to stop.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
-/// What `--secure` has shown.
+/// The results of the additional steps of `--secure`.
 #[derive(Debug, Serialize)]
 pub struct SecurityReport {
-    /// The error of a call without credentials.
+    /// The error with which the cluster refused a call without credentials.
     pub anonymous_refusal: String,
-    /// `None` with `--no-faults`.
+    /// The result of revoking a worker's token; `None` with `--no-faults`.
     pub revocation: Option<Revocation>,
-    /// `None` if the run has left no dead letter.
+    /// The result of reading a dead letter with two different roles; `None` if the run left no dead letter.
     pub read: Option<Read>,
-    /// The audit rows of the operator and the reader, and that of the revocation.
+    /// The audit rows for the actions of the operator and the reader, and for the token revocation.
     pub audit: Vec<AuditLine>,
 }
 
-/// A worker's token was revoked.
+/// The result of revoking a worker's token.
 #[derive(Debug, Serialize)]
 pub struct Revocation {
     identity: String,
-    /// Time from the request until the worker had stopped.
+    /// Time from the revocation request until the worker stopped.
     stopped_after_ms: u128,
 }
 
-/// The payload bytes that a viewer and a reader got of one dead letter.
+/// How many payload bytes a viewer and a reader each received when they fetched the same dead letter.
 #[derive(Debug, Serialize)]
 pub struct Read {
     interface: &'static str,
@@ -50,7 +51,7 @@ pub struct Read {
     reader_payload_bytes: usize,
 }
 
-/// An audit row.
+/// The fields of an audit row that the demo prints.
 #[derive(Debug, Serialize)]
 pub struct AuditLine {
     actor: String,
@@ -59,7 +60,7 @@ pub struct AuditLine {
     detail: String,
 }
 
-/// Makes a call over TLS that has no credentials, and returns its error.
+/// Makes a call over TLS without credentials, and returns the expected refusal as text. Fails if the call is served.
 pub async fn call_anonymously(anonymous: &Cluster, screen: &Screen) -> Result<String> {
     match anonymous.admin().all_interfaces("").await {
         Err(error) if error.refusal().reason == Reason::Unauthenticated => {
@@ -104,7 +105,7 @@ pub async fn revoke_a_worker(
     })
 }
 
-/// Reads the first dead letter as a viewer and as a reader.
+/// Fetches the first dead letter as a viewer and as a reader, and checks that only the reader gets the payload.
 pub async fn read_a_dead_letter(
     viewer: &Admin,
     reader: &Admin,
@@ -140,7 +141,8 @@ pub async fn read_a_dead_letter(
     Ok(None)
 }
 
-/// Shows who read and changed what, and checks that `read` has its row.
+/// Prints the audit rows of the operator, the reader and the revocation, and checks that the dead letter access in
+/// `read` was audited.
 pub async fn show_audit(
     reader: &Admin,
     read: Option<&Read>,

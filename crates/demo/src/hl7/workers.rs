@@ -1,4 +1,4 @@
-//! Workers of the demonstration. One that crashes is replaced, as a supervisor of processes would do it.
+//! The HL7 demo's workers. A worker that crashes is restarted, as it would be by a process supervisor.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -21,31 +21,32 @@ use crate::stages::{DEMO_STAGES, StageResult, demo_stage, outcome_of};
 
 pub const WORKERS_PER_STAGE: usize = 2;
 
-/// The name of a stage's worker, numbered from 1, and of its token.
+/// Returns the name of a stage's worker, which is also the name of its token. `number` starts at 1.
 pub fn worker_name(stage: &str, number: usize) -> String {
     format!("{stage}-{number}")
 }
 
-/// One place at a stage, with a worker at any time.
+/// Runs one worker of a stage, and restarts the worker after each crash.
 pub struct Post {
-    /// Its cluster.
+    /// The cluster client, with the worker's credentials.
     pub cluster: Cluster,
-    /// Index in [`DEMO_STAGES`].
+    /// The worker's stage, as an index in [`DEMO_STAGES`].
     pub stage: usize,
-    /// Name under which people see the worker.
+    /// The worker's name, as shown to operators.
     pub name: String,
-    /// Seed of the worker's pace; `None` if it works as fast as it can.
+    /// Seed for the worker's simulated processing times; `None` for no delay.
     pub pace: Option<u64>,
-    /// Id of the order that no worker survives which enriches it.
+    /// Id of the poison order, which crashes every worker of the stage `enrich` that processes it.
     pub deadly: Option<Uuid>,
     /// The service that the stage `route` depends on.
     pub directory: Directory,
-    /// Takes what happens.
+    /// Channel on which the worker tells the demo's follower of completed stages and crashes.
     pub events: UnboundedSender<Event>,
 }
 
 impl Post {
-    /// Works until `stop`, then finishes what is in hand. Ends with an error if the cluster refuses the worker.
+    /// Runs the worker until `stop` is cancelled, and then drains the assignments in flight. Returns an error if the
+    /// cluster refuses the worker.
     pub async fn work(self, stop: CancellationToken) -> Result<()> {
         let post = Arc::new(self);
         loop {
@@ -53,7 +54,7 @@ impl Post {
             let mut worker = start(&post, &crash)?;
             tokio::select! {
                 () = stop.cancelled() => return Ok(worker.drain().await?),
-                // Dropped, it is gone like a process that was killed: the cluster sees its stream end, and no report.
+                // Dropping the worker simulates a killed process: the cluster sees the stream end without a report.
                 () = crash.cancelled() => drop(worker),
                 ended = worker.ended() => return Ok(ended?),
             }
@@ -108,7 +109,7 @@ impl Post {
     }
 
     fn tell(&self, event: Event) {
-        // Nobody listens once the demonstration is over.
+        // Sending fails only after the demo has ended and dropped the receiver.
         let _ = self.events.send(event);
     }
 }
@@ -127,8 +128,8 @@ fn start(post: &Arc<Post>, crash: &CancellationToken) -> Result<Worker> {
         .with_context(|| format!("starting worker {}", post.name))
 }
 
-/// Time for a piece of work: mostly some milliseconds, now and then far longer, like a look-up in a busy system. That
-/// is what makes later messages overtake earlier ones.
+/// Returns the simulated processing time of an assignment: usually a few milliseconds, but sometimes up to a second,
+/// like a lookup in a busy system. The slow cases let later messages finish before earlier ones.
 fn think(seed: u64, stage: usize, assignment: &Assignment) -> Duration {
     let mixed = seed ^ (assignment.message_id().as_u64_pair().0) ^ (stage as u64);
     let mut random = StdRng::seed_from_u64(mixed);

@@ -1,4 +1,4 @@
-//! Records of a laboratory, and the judgement on them.
+//! The simulated laboratory's records of received messages, and their comparison with the expected messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,24 +8,24 @@ use ordo_hl7::msh::Msh;
 
 use super::{LabAnswer, LabConfig};
 
-/// Interface of messages whose MSH-10 does not end in `-` and a number.
+/// Interface name under which a message is recorded if its MSH-10 does not end in `-` and a number.
 pub const UNNUMBERED: &str = "(unnumbered)";
 
-/// Everything a laboratory received, over all interfaces.
+/// Counts of everything that a laboratory has received, on all interfaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LabSummary {
-    /// By interface.
+    /// The counts for each interface, keyed by interface name.
     pub interfaces: BTreeMap<String, LabInterface>,
-    /// Connections accepted.
+    /// Number of connections accepted.
     pub connections: u64,
-    /// Messages without a readable header or control id.
+    /// Number of messages without a readable header or control id.
     pub unreadable: u64,
-    /// Connections ended by a framing error.
+    /// Number of connections closed because of an MLLP framing error.
     pub framing_errors: u64,
 }
 
 impl LabSummary {
-    /// Messages filed over all interfaces.
+    /// Returns the number of messages filed on all interfaces.
     pub fn filed(&self) -> u64 {
         self.interfaces
             .values()
@@ -34,52 +34,52 @@ impl LabSummary {
     }
 }
 
-/// Counts of a laboratory for one interface.
+/// A laboratory's message counts for one interface.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LabInterface {
-    /// Messages on the wire, repeats and refused ones included.
+    /// Number of messages received, including repeats and refused messages.
     pub received: u64,
-    /// Messages filed.
+    /// Number of messages filed (stored) by the laboratory.
     pub filed: u64,
-    /// Filed and numbered messages with a higher number than all before.
+    /// Number of filed messages whose control id ends in a higher number than that of every message filed before.
     pub in_order: u64,
-    /// Filed and numbered messages that came after a higher number.
+    /// Number of filed messages whose control id ends in a number that is not higher than one filed before.
     pub out_of_order: u64,
-    /// Numbers from 1 to the highest filed that were not filed. Only the sender can tell whether they were skipped or
-    /// lost.
+    /// Number of gaps in the numbering: control id numbers between 1 and the highest filed number that were never
+    /// filed. Only the sender can tell whether those messages were skipped or lost.
     pub missing: u64,
-    /// Messages on the wire whose control id had arrived before, filed or not.
+    /// Number of received messages whose control id had arrived before, whether or not it was filed then.
     pub repeats: u64,
-    /// Messages filed although the same content had been filed before: equal bytes apart from MSH-7 and MSH-10.
+    /// Number of messages filed although the same content was already filed: equal bytes apart from MSH-7 and MSH-10.
     pub duplicated_effects: u64,
-    /// Messages answered with AE, AR, CE or CR.
+    /// Number of messages answered with an error or a rejection (AE, AR, CE or CR).
     pub refused: u64,
-    /// Messages left without an answer that matches.
+    /// Number of messages that got no reply, or a reply with the wrong control id.
     pub unanswered: u64,
 }
 
 /// Comparison of the messages a laboratory filed with those it should have filed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LabJudgement {
-    /// Number of messages it should have filed.
+    /// Number of messages that the laboratory should have filed.
     pub expected: u64,
-    /// Number of different messages that it did file.
+    /// Number of distinct control ids that the laboratory filed.
     pub filed: u64,
-    /// Control ids expected and not filed, in the order expected.
+    /// Control ids that were expected but not filed, in the expected order.
     pub lost: Vec<String>,
-    /// Control ids filed and not expected, in the order filed.
+    /// Control ids that were filed but not expected, in filing order.
     pub unexpected: Vec<String>,
-    /// Expected messages filed after one that should have come later.
+    /// Number of expected messages that were filed after a message that they should have preceded.
     pub out_of_order: u64,
-    /// As in [`LabInterface`].
+    /// Number of received messages whose control id had arrived before, as in [`LabInterface`].
     pub repeats: u64,
-    /// As in [`LabInterface`].
+    /// Number of messages filed although the same content was already filed, as in [`LabInterface`].
     pub duplicated_effects: u64,
 }
 
 impl LabJudgement {
-    /// Returns true if nothing was lost, unexpected, out of order or duplicated in effect. Repeats on the wire do no
-    /// harm.
+    /// Returns true if no message was lost, unexpected, out of order or filed twice. Repeats that the laboratory
+    /// discarded are allowed.
     pub fn is_clean(&self) -> bool {
         self.lost.is_empty()
             && self.unexpected.is_empty()
@@ -99,12 +99,12 @@ pub(super) struct Records {
 #[derive(Default)]
 struct Record {
     counts: LabInterface,
-    /// Control ids in the order filed.
+    /// The filed control ids, in filing order.
     filed: Vec<String>,
-    /// Arrivals of each control id, and true if it is filed.
+    /// For each control id: how many times it arrived, and whether it has been filed.
     arrived: BTreeMap<String, (u64, bool)>,
     numbers: BTreeSet<u64>,
-    /// Digests of the filed messages. 64 bits are enough for the numbers a demonstration files.
+    /// Content digests of the filed messages. 64 bits make collisions negligible at a demo's volume.
     effects: BTreeSet<u64>,
     messages: Vec<Bytes>,
 }
@@ -116,7 +116,8 @@ pub(super) struct Arrival<'a> {
     pub(super) payload: &'a Bytes,
 }
 
-/// Interface that a control id is recorded under, and its number.
+/// Returns the interface name under which a control id is recorded, and the number at the end of the id, if any.
+/// `fixed` overrides the name, which otherwise is the id's prefix.
 pub(super) fn book_under<'a>(
     fixed: Option<&'a str>,
     control_id: &'a str,
@@ -278,9 +279,9 @@ impl Record {
     }
 }
 
-/// Digest of a message's effect at a laboratory: all of it except its time of writing and its control id.
+/// Hashes a message's content: everything except the timestamp (MSH-7) and the control id (MSH-10).
 fn effect(msh: &Msh<'_>, payload: &[u8]) -> u64 {
-    // Fixed keys: the digest never leaves the process, but it should not differ between two runs either.
+    // Use fixed hash keys. The digest never leaves the process, but runs should be reproducible.
     let mut hasher = DefaultHasher::new();
     for number in (2..=25).filter(|number| !matches!(number, 7 | 10)) {
         msh.field(number).hash(&mut hasher);

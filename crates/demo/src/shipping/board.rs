@@ -1,4 +1,4 @@
-//! What the shop knows of its orders: its page shows it.
+//! The shop's in-memory view of its orders, which the shop's web page displays.
 
 use std::sync::Arc;
 
@@ -11,53 +11,53 @@ use tokio::sync::watch;
 use super::super::screen::{Line, Screen, Tone};
 use super::{ORDERS, SHIPPED};
 
-/// Somebody who gets parcels.
+/// The recipient of an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Customer {
     pub name: String,
     pub email: String,
 }
 
-/// How far an order is.
+/// The steps that a shop order passes through, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Progress {
-    /// Its items come.
+    /// The customer is still adding items.
     Open,
-    /// It is a message.
+    /// The order is complete and has become an Ordo message.
     Placed,
-    /// It is through the stage `pack`.
+    /// The order has passed the stage `pack`.
     Packed,
-    /// It is through the stage `schedule`: the carrier has booked it.
+    /// The order has passed the stage `schedule`: the carrier has booked the shipment.
     Scheduled,
-    /// The carrier says that it has left.
+    /// The carrier reports that the parcel has been dispatched.
     Shipped,
-    /// Its customer's mail is out.
+    /// The notification email has been sent to the customer.
     Told,
 }
 
-/// An order, as the page shows it.
+/// An order as the shop's web page shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ShopOrder {
     pub id: Uuid,
     pub customer: Customer,
-    /// Sequence of its message, once it is placed.
+    /// Sequence of the order's message; 0 until the order is placed.
     pub sequence: u64,
     pub progress: Progress,
-    /// Its deadline has passed, and it has not left yet.
+    /// True if the order is past the deadline and has not shipped yet.
     pub overdue: bool,
-    /// Id of the message that tells its customer, once there is one.
+    /// Id of the message that notifies the customer; `None` until the order ships.
     pub notice: Option<Uuid>,
 }
 
-/// All orders, in the order in which they were begun.
+/// The state of all shop orders, oldest first. Subscribers are notified of every change.
 pub struct Board {
     orders: watch::Sender<Vec<ShopOrder>>,
     screen: Arc<Screen>,
 }
 
 impl Board {
-    /// Creates an empty board, whose changes are printed.
+    /// Creates an empty board that prints each status change to `screen`.
     pub fn new(screen: Arc<Screen>) -> Self {
         Self {
             orders: watch::Sender::new(Vec::new()),
@@ -65,12 +65,12 @@ impl Board {
         }
     }
 
-    /// The orders, now and after each change.
+    /// Subscribes to the list of orders. The receiver sees the current list and every later change.
     pub fn subscribe(&self) -> watch::Receiver<Vec<ShopOrder>> {
         self.orders.subscribe()
     }
 
-    /// Adds an order, unless it is there.
+    /// Adds an open order. Does nothing if the order already exists.
     pub fn begin(&self, id: Uuid, customer: &Customer) {
         self.orders.send_if_modified(|orders| {
             let is_new = orders.iter().all(|order| order.id != id);
@@ -88,7 +88,7 @@ impl Board {
         });
     }
 
-    /// Notes the sequence of an order.
+    /// Marks an order as placed, and records its sequence.
     pub fn place(&self, id: Uuid, sequence: u64) {
         self.change(
             |order| order.id == id,
@@ -99,7 +99,7 @@ impl Board {
         );
     }
 
-    /// Notes that an order is at least that far.
+    /// Advances an order to `progress`. Never moves an order backward.
     pub fn advance(&self, id: Uuid, progress: Progress) {
         self.change(
             |order| order.id == id,
@@ -107,7 +107,7 @@ impl Board {
         );
     }
 
-    /// Notes that an order has left, and the id of the message that tells its customer.
+    /// Marks an order as shipped, and records the id of the message that notifies the customer.
     pub fn ship(&self, id: Uuid, notice: Uuid) {
         self.change(
             |order| order.id == id,
@@ -119,7 +119,7 @@ impl Board {
         );
     }
 
-    /// Follows what the cluster says became of its messages.
+    /// Follows the cluster's watch stream, and marks orders as notified or overdue. Returns only on an error.
     pub async fn follow(&self, cluster: &Cluster) -> Result<()> {
         let mut watch = cluster.watch("", "0");
         loop {
@@ -132,7 +132,7 @@ impl Board {
                         |order| order.progress = Progress::Told,
                     );
                 }
-                // It may be reported again, when the order has gone on.
+                // The watch may repeat a failure after the order has shipped, so ignore shipped orders.
                 (ORDERS, WatchEventKind::Failed) => self.change(
                     |order| order.sequence == event.origin && order.progress < Progress::Shipped,
                     |order| order.overdue = true,

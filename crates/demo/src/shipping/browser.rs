@@ -1,4 +1,5 @@
-//! Browsers of the shop's admins: they place the generated orders over the same HTTP API as the page.
+//! Simulated browsers of the shop's admins. They place the generated orders through the HTTP API that the web page
+//! uses.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::board::Customer;
 use super::json_client::JsonClient;
 use super::web::Basket;
 
-/// Time in which all orders are placed, in days.
+/// Number of simulated days over which the orders are spread.
 const PLACED_WITHIN_DAYS: u32 = 8;
 const NAMES: [&str; 8] = [
     "Ada Byron",
@@ -26,17 +27,17 @@ const NAMES: [&str; 8] = [
     "Sophie Germain",
     "Zoë Müller",
 ];
-/// Some of the page's articles.
+/// A subset of the articles that the web page offers.
 const ARTICLES: [&str; 5] = ["candle", "kettle", "lamp", "mug", "teapot"];
 
 struct NewOrder {
     id: Uuid,
     customer: Customer,
-    /// At least two articles, and how many of each.
+    /// The ordered items, as (article, quantity). There are at least two.
     items: Vec<(String, u64)>,
 }
 
-/// Places as many orders as requested.
+/// Places `orders` random orders, evenly spaced over `PLACED_WITHIN_DAYS` simulated days.
 pub async fn place_orders(shop: &JsonClient, orders: u64, day: Duration, seed: u64) -> Result<()> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut pace = interval(day * PLACED_WITHIN_DAYS / u32::try_from(orders)?);
@@ -67,7 +68,7 @@ fn draw(number: u64, random: &mut StdRng) -> NewOrder {
 async fn place(shop: &JsonClient, number: u64, order: &NewOrder) -> Result<()> {
     let path = format!("/api/orders/{}", order.id);
     let customer = json!(order.customer);
-    // Every third admin is impatient and does everything twice, which changes nothing.
+    // For every third order, send each request twice, as an impatient user would. The requests are idempotent.
     let times = if number.is_multiple_of(3) { 2 } else { 1 };
     for _ in 0..times {
         let begin = shop.insist::<()>(Method::PUT, &path, Some(&customer));
@@ -75,7 +76,7 @@ async fn place(shop: &JsonClient, number: u64, order: &NewOrder) -> Result<()> {
     }
     for (at, (article, count)) in order.items.iter().enumerate() {
         if at == 1 && number.is_multiple_of(4) {
-            // This browser has died. The next one has nothing but the order's address, and goes on from what is there.
+            // Simulate a browser crash: a new browser knows only the order's URL, and resumes from the stored items.
             let basket: Basket = shop.insist(Method::GET, &path, None).await?;
             let is_there = basket.items == order.items[..at];
             ensure!(

@@ -1,4 +1,4 @@
-//! The carrier, "Bob's Post": an HTTP server in a process of its own, and no better than others of its kind.
+//! The simulated carrier, "Bob's Post": a deliberately unreliable HTTP server that runs in a separate process.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -17,46 +17,46 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
-/// What becomes of the first request for each new booking, in turn. Repeated ones go well.
+/// The carrier cycles through these behaviors for the first request of each new booking. Retries always succeed.
 const MANNERS: [Manner; 4] = [Manner::Fail, Manner::Answer, Manner::Vanish, Manner::Dawdle];
-/// Numbers of the parcels that are lost until somebody asks for them.
+/// Numbers of the parcels that the carrier loses. They ship only after a search is requested.
 const LOST: [u64; 2] = [2, 5];
 
 #[derive(Clone, Copy)]
 enum Manner {
     Answer,
-    /// Answers half a day later.
+    /// Books the shipment, and replies half a simulated day later.
     Dawdle,
-    /// Does the work and never answers.
+    /// Books the shipment, but never replies.
     Vanish,
-    /// Does nothing and answers with an error.
+    /// Replies with HTTP 500 without booking the shipment.
     Fail,
 }
 
-/// What the carrier says of a shipment.
+/// The status of a shipment, as the carrier's API returns it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Shipment {
-    /// Its number, from 1.
+    /// The shipment number, starting at 1.
     pub number: u64,
-    /// The shop's order.
+    /// Id of the shop's order.
     pub order: Uuid,
-    /// How often it was asked for; it was booked once.
+    /// Number of booking requests, including retries, that the carrier received for this one shipment.
     pub requests: u64,
-    /// Its label is printed.
+    /// True once the shipping label is printed.
     pub labelled: bool,
-    /// It has left.
+    /// True once the parcel has been dispatched.
     pub shipped: bool,
-    /// It was lost, at least for a while.
+    /// True if the parcel was ever lost, even if it has been found since.
     pub lost: bool,
 }
 
-/// The carrier's books.
+/// The carrier's records of all shipments and failed requests, which the demo's final check uses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Books {
     pub shipments: Vec<Shipment>,
-    /// Number of requests that it answered with an error of its own.
+    /// Number of booking requests that the carrier failed with HTTP 500.
     pub errors: u64,
-    /// Number of requests that came while it was closed.
+    /// Number of requests that the carrier refused while it was closed.
     pub turned_away: u64,
 }
 
@@ -68,7 +68,7 @@ struct Office {
 #[derive(Default)]
 struct Desk {
     closed: bool,
-    /// Requests for each booking, by the key that the shop gave it.
+    /// Number of requests for each booking, keyed by the shop's idempotency key.
     requests: BTreeMap<Uuid, u64>,
     parcels: Vec<Parcel>,
     errors: u64,
@@ -79,11 +79,11 @@ struct Parcel {
     key: Uuid,
     order: Uuid,
     booked: Instant,
-    /// Time at which it leaves; none while it is lost.
+    /// When the parcel is dispatched; `None` while it is lost.
     leaves: Option<Instant>,
 }
 
-/// Serves until the process that started this one is gone. Prints its address first.
+/// Prints the listening address, and then serves the carrier's API until the parent process exits.
 pub async fn serve(day: Duration) -> Result<()> {
     let office = Office {
         day,
@@ -140,7 +140,8 @@ async fn search(
     office.shipment(&desk, number).map(Json)
 }
 
-/// Opens or closes the office; a stage direction, like the one below.
+/// Opens or closes the carrier. Like `show_books`, this endpoint exists only for the demo script, and works while the
+/// carrier is closed.
 async fn set_open(State(office): State<Arc<Office>>, Json(open): Json<bool>) -> Json<()> {
     office.desk().closed = !open;
     Json(())
@@ -172,7 +173,7 @@ impl Office {
         Ok(desk)
     }
 
-    /// Books a shipment, or finds the one that was booked under the same key.
+    /// Books a shipment, or finds the one already booked under the same key. Also returns how the carrier is to reply.
     fn book(&self, key: Uuid, order: Uuid) -> Result<(Shipment, Manner), StatusCode> {
         let mut desk = self.open_desk()?;
         let before = desk.requests.len();

@@ -1,4 +1,5 @@
-//! What goes wrong beside the packers and the carrier's manners: the leader is killed, and the carrier closes for days.
+//! The faults that the shipping demo's script injects: it kills the leader, and closes the carrier for several
+//! simulated days.
 
 use std::time::Duration;
 
@@ -15,10 +16,10 @@ use super::board::{Board, Progress};
 use super::carrier::Books;
 use super::json_client::JsonClient;
 
-/// Time for which the carrier is closed, in days.
+/// Minimum duration of the carrier's outage, in simulated days.
 const CLOSED_DAYS: u32 = 3;
 
-/// Kills the leader once a third of the orders is placed, and starts it again.
+/// Kills the leader, waits for a new leader, and restarts the killed node one simulated day later.
 pub async fn kill_the_leader(
     cluster: &Cluster,
     nodes: &mut Nodes,
@@ -39,7 +40,7 @@ pub async fn kill_the_leader(
     Ok(())
 }
 
-/// Closes the carrier's office for some days, and until somebody has found it closed.
+/// Closes the carrier, and reopens it once `CLOSED_DAYS` have passed and at least one request has been refused.
 pub async fn close_the_carrier(
     cluster: &Cluster,
     carrier: &JsonClient,
@@ -64,7 +65,7 @@ pub async fn close_the_carrier(
         }
         sleep(day / 4).await;
     };
-    // Without a leader there is no answer, and the story goes on.
+    // The call fails while the cluster has no leader. The demo then continues without the explanation.
     if let Ok(why) = cluster.admin().explain_interface(ORDERS).await {
         for sentence in why.sentences {
             screen.note(&format!("why {ORDERS}: {sentence}"));
@@ -77,7 +78,7 @@ pub async fn close_the_carrier(
     Ok(())
 }
 
-/// Waits until so many orders are placed.
+/// Waits until at least `count` orders are placed.
 pub async fn wait_placed(board: &Board, count: u64) -> Result<()> {
     let mut orders = board.subscribe();
     let placed = orders.wait_for(|orders| {

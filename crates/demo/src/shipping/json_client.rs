@@ -1,4 +1,4 @@
-//! HTTP calls with JSON in both directions.
+//! A small HTTP client for JSON requests and responses.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Time limit for all tries of a call that is repeated.
+/// Timeout for a retried call, including all retries.
 const INSIST_MAX: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Calls one server.
+/// A JSON-over-HTTP client for one server.
 #[derive(Clone)]
 pub struct JsonClient {
     client: Client<HttpConnector, Body>,
@@ -26,29 +26,29 @@ pub struct JsonClient {
     patience: Duration,
 }
 
-/// Reasons why a call did not succeed.
+/// Why an HTTP call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallFailure {
-    /// There was no answer in time: it may be done all the same.
+    /// The call timed out. The server may still have carried out the request.
     #[error("no response within {} ms", .0.as_millis())]
     Unanswered(Duration),
-    /// There was no connection, or it broke.
+    /// The connection could not be opened, or broke.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The answer was no success.
+    /// The response had an error status, or a body that could not be parsed.
     #[error("{0}: {1}")]
     Refused(StatusCode, String),
 }
 
 impl CallFailure {
-    /// Returns true if it is an answer, and not one of somebody who is closed.
+    /// Returns true if the server responded with an error other than 503 (Service Unavailable).
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(status, _) if *status != StatusCode::SERVICE_UNAVAILABLE)
     }
 }
 
 impl JsonClient {
-    /// Creates a client that waits for each answer for at most `patience`.
+    /// Creates a client whose calls time out after `patience`.
     pub fn new(address: SocketAddr, patience: Duration) -> Self {
         Self {
             client: Client::builder(TokioExecutor::new()).build_http(),
@@ -57,7 +57,7 @@ impl JsonClient {
         }
     }
 
-    /// Makes a call.
+    /// Makes one call, without retries.
     pub async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -69,7 +69,8 @@ impl JsonClient {
             .unwrap_or(Err(CallFailure::Unanswered(self.patience)))
     }
 
-    /// Makes a call that may be repeated until it is answered.
+    /// Makes an idempotent call, and retries after timeouts, connection errors and status 503, for up to
+    /// `RETRY_TIMEOUT`.
     pub async fn insist<T: DeserializeOwned>(
         &self,
         method: Method,

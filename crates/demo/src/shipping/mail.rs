@@ -1,4 +1,4 @@
-//! The consumer of the notices to customers: it sends each one as a mail, by SMTP.
+//! The consumer that notifies customers: it sends each shipping notice as an email over SMTP.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,13 +15,13 @@ use tokio_util::codec::{Framed, LinesCodec, LinesCodecError};
 use super::SHIPPED;
 use super::board::Customer;
 
-/// Time limit for each step of a mail's delivery.
+/// Timeout for each step of the SMTP exchange.
 const SEND_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
-/// Longest line that the built-in mail server reads; SMTP allows 1,000.
+/// Maximum line length that the built-in mail server accepts. SMTP allows 1,000 bytes.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// A notice to a customer: the payload of a message of the interface `shipped`.
+/// Tells a customer that an order has shipped. This is the payload of the messages on the interface `shipped`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Notice {
     pub order: Uuid,
@@ -29,15 +29,15 @@ pub struct Notice {
     pub customer: Customer,
 }
 
-/// Sends mails.
+/// Sends shipping notices to customers as emails.
 pub struct Mailer {
     server: AsyncSmtpTransport<Tokio1Executor>,
-    /// Sequences and ids of the notices whose mails were taken.
+    /// The (sequence, message id) of each notice whose email the SMTP server accepted.
     sent: Mutex<Vec<(u64, Uuid)>>,
 }
 
 impl Mailer {
-    /// Creates a mailer for this server.
+    /// Creates a mailer that uses the SMTP server at this host and port, without TLS.
     pub fn new((host, port): (String, u16)) -> Self {
         let server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host);
         Self {
@@ -46,13 +46,14 @@ impl Mailer {
         }
     }
 
-    /// Handles a delivery of any interface. An order is only taken note of; a notice becomes a mail.
+    /// Handles a delivery from either interface: sends an email for a shipping notice, and just acknowledges an order
+    /// or a skip marker.
     pub async fn receive(&self, delivery: &Delivery) -> Answer {
         if delivery.interface() != SHIPPED || delivery.message().is_none() {
             return Answer::Ack;
         }
         let id = delivery.message_id();
-        // It comes again where its acknowledgement was lost with a leader.
+        // A notice is redelivered if its acknowledgment was lost in a leader change. Do not send the email twice.
         if self.sent().contains(&(delivery.sequence(), id)) {
             return Answer::Ack;
         }
@@ -66,12 +67,13 @@ impl Mailer {
                 Answer::Ack
             }
             Err(error) if error.is_permanent() => Answer::reject(error.to_string()),
-            // Where it has arrived all the same, its Message-ID tells that the next one is a repetition.
+            // The server may have accepted the email despite the error. If so, the Message-ID identifies the retry as a
+            // duplicate.
             Err(error) => Answer::unavailable_sent(PAUSE, error.to_string()),
         }
     }
 
-    /// Sequences and ids of the notices whose mails were taken, in that order.
+    /// Returns the (sequence, message id) of each notice whose email the SMTP server accepted, in sending order.
     pub fn sent(&self) -> MutexGuard<'_, Vec<(u64, Uuid)>> {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -93,7 +95,8 @@ fn mail(id: Uuid, payload: &[u8]) -> Result<lettre::Message> {
     Ok(mail.body(text)?)
 }
 
-/// Starts a mail server that takes every mail and keeps none, for those who have no other. Returns its address.
+/// Starts the built-in SMTP server, which accepts and discards every email, and returns its host and port. Used when
+/// `--smtp` is not given.
 pub async fn start_server() -> Result<(String, u16)> {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
     let address = listener.local_addr()?;

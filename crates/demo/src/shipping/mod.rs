@@ -1,9 +1,9 @@
-//! `ordo demo shipping`: a shop whose orders go to a carrier that fails, is late, and is down for days.
+//! `ordo demo shipping`: a shop whose orders go to a carrier that returns errors, is late, and is down for days.
 //!
-//! It runs three real node processes, and the carrier and two packers as processes of their own. In this one are the
-//! shop's web page with its HTTP API, the stages that book and track shipments, and the consumer that writes to
-//! customers. The packers crash, the leader is killed, the carrier closes and loses parcels; at the end its books, the
-//! mails and the cluster's records are compared.
+//! Three real nodes, the carrier and two packers run as child processes. The main process runs the shop's web page and
+//! HTTP API, the stages that book and track shipments, and the consumer that emails customers. During the run the
+//! packers crash, the leader is killed, and the carrier closes and loses parcels. At the end, the carrier's records,
+//! the emails and the cluster's records are compared.
 
 mod board;
 mod browser;
@@ -33,11 +33,11 @@ use ordo_format::values;
 
 use super::screen::Screen;
 
-/// Interface of the orders.
+/// Name of the interface that carries the shop's orders.
 const ORDERS: &str = "orders";
-/// Interface of the notices to customers. Its order is that in which their orders were seen shipped.
+/// Name of the interface that carries the notices to customers, in the order in which the shop saw the parcels ship.
 const SHIPPED: &str = "shipped";
-/// Width of the column of customers' names.
+/// Width of the customer name column, in characters.
 const NAME_WIDTH: usize = 16;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -84,14 +84,14 @@ fn server(text: &str) -> Result<(String, u16), String> {
         .ok_or_else(|| "expected HOST:PORT, such as localhost:1025".to_owned())
 }
 
-/// Runs the demonstration. The exit status is 0 only if its own check found everything as it has to be.
+/// Runs the shipping demo. The exit status is 0 only if the demo's final check passes.
 pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     if args.carrier {
         carrier::serve(args.day).await?;
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(stands_still_at) = args.packer {
-        // The demo's own nodes, whatever the user's context and credentials are.
+        // Connect directly to the demo's nodes, ignoring the user's configured context and credentials.
         let cluster = ordo_client::Cluster::connect(&global.cluster)?;
         packers::pack(&cluster, args.day, stands_still_at).await?;
         return Ok(ExitCode::SUCCESS);

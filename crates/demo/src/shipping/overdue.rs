@@ -1,4 +1,4 @@
-//! The shop's staff: it looks after orders that have failed.
+//! The shop's simulated staff, who act as the operator for failed orders.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,18 +15,19 @@ use super::carrier::Shipment;
 use super::json_client::JsonClient;
 use super::stages::SHIPMENT;
 
-/// Finds dead letters, has the carrier search for the parcels of those whose deadline has passed, and retries their keys.
+/// Polls for failed orders and retries their held keys. For an order that missed its deadline, first asks the carrier
+/// to search for the parcel.
 pub struct Staff<'a> {
     admin: Admin,
     carrier: &'a JsonClient,
     day: Duration,
     screen: &'a Screen,
-    /// What it has found so far.
+    /// The dead letters found so far, for the final report.
     dead_letters: Mutex<Vec<DeadLetter>>,
 }
 
 impl<'a> Staff<'a> {
-    /// Creates staff that has found nothing yet.
+    /// Creates the staff. Nothing happens until `work` is called.
     pub fn new(admin: Admin, carrier: &'a JsonClient, day: Duration, screen: &'a Screen) -> Self {
         Self {
             admin,
@@ -37,19 +38,19 @@ impl<'a> Staff<'a> {
         }
     }
 
-    /// The dead letters that were found, each once.
+    /// Returns the dead letters found so far, without duplicates.
     pub fn dead_letters(&self) -> MutexGuard<'_, Vec<DeadLetter>> {
         self.dead_letters
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Works for as long as it is polled.
+    /// Polls for dead letters and resolves them, until the future is dropped.
     pub async fn work(&self) -> Result<()> {
         loop {
             sleep(self.day / 2).await;
-            // Without a leader there is no answer; the next look will have one. It also shows what became of a redrive
-            // that was not answered.
+            // The call fails while there is no leader, so try again at the next poll. That poll also shows whether a
+            // redrive that got no response took effect.
             let Ok(page) = self.admin.list_dead_letters(ORDERS, 0, 0).await else {
                 continue;
             };
@@ -65,7 +66,7 @@ impl<'a> Staff<'a> {
     async fn look_after(&self, dead_letter: DeadLetter) -> Result<()> {
         let sequence = dead_letter.sequence;
         let mut holds = self.admin.all_held(ORDERS).await?.into_iter();
-        // Its key is held once the orders before it are released.
+        // The dead letter's key is held only once all earlier orders are released. Until then, wait for a later poll.
         let Some(held) = holds.find(|held| held.sequence == sequence) else {
             return Ok(());
         };

@@ -1,4 +1,4 @@
-//! The stage `pack`: workers in processes of their own, which crash with an order in hand.
+//! The stage `pack`, whose workers run as child processes and are killed with an order in flight.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use super::super::screen::Screen;
 use super::ORDERS;
 use super::part::Part;
 
-/// Packs orders until the process that started this one is gone. With its order number `stands_still_at` in hand it
-/// says so and does nothing more, so that it can be killed there.
+/// Packs orders until the parent process exits. When the worker receives its `stands_still_at`th order, it prints that
+/// order's sequence and hangs, so that the parent can kill it with the order in flight.
 pub async fn pack(cluster: &Cluster, day: Duration, stands_still_at: u64) -> Result<()> {
     let taken = Arc::new(AtomicU64::new(0));
     let work = move |assignment: Assignment| {
         let number = taken.fetch_add(1, Ordering::Relaxed) + 1;
         async move {
             if number == stands_still_at {
-                // Without a reader the process is about to end.
+                // The write fails only if the parent has exited, in which case this process is about to exit too.
                 let _ = output::line(&assignment.sequence().to_string());
                 pending::<()>().await;
             }
@@ -32,14 +32,15 @@ pub async fn pack(cluster: &Cluster, day: Duration, stands_still_at: u64) -> Res
     };
     let worker = cluster.worker().name("packer").interface_prefix(ORDERS);
     let mut worker = worker.concurrency(1).stage("pack", work).start()?;
-    // Nothing is drained: nobody is left to take a report.
+    // Exit without draining the worker: once the parent is gone, so are the nodes that would take the reports.
     tokio::select! {
         ended = worker.ended() => Ok(ended?),
         () = input_ended() => Ok(()),
     }
 }
 
-/// Keeps a packer at work. The first one is killed with its order number `killed_at` in hand, and replaced.
+/// Keeps one packer process running. The first process is killed while working on its `killed_at`th order (never, for
+/// 0), and is replaced.
 pub async fn employ(nodes: &str, day: Duration, mut killed_at: u64, screen: &Screen) -> Result<()> {
     loop {
         let number = killed_at.to_string();

@@ -1,4 +1,4 @@
-//! Compares the carrier's books and the mails with the cluster's records.
+//! The shipping demo's final check: compares the carrier's records and the sent emails with the cluster's records.
 
 use std::fmt::Write;
 
@@ -12,26 +12,27 @@ use serde::Serialize;
 use super::board::ShopOrder;
 use super::carrier::{Books, Shipment};
 
-/// What was found at the end.
+/// The records collected at the end of the run, which are the input to the final check.
 pub struct Findings {
-    /// The shop's orders, as its page shows them.
+    /// The shop's orders, as the web page shows them.
     pub orders: Vec<ShopOrder>,
-    /// The carrier's books.
+    /// The carrier's records of shipments and failed requests.
     pub books: Books,
-    /// Sequences and ids of the notices whose mails were taken, in that order.
+    /// The (sequence, message id) of each notice whose email the SMTP server accepted, in sending order.
     pub mails: Vec<(u64, Uuid)>,
-    /// The dead letters that there were.
+    /// The dead letters that the staff found during the run.
     pub dead_letters: Vec<DeadLetter>,
     /// The cluster's records of all messages of the interface `orders`.
     pub messages: Vec<Message>,
 }
 
-/// Final report of the demonstration.
+/// Final report of the shipping demo.
 #[derive(Debug, Serialize)]
 pub struct Report {
     clean: bool,
     orders: Vec<OrderRow>,
-    /// Requests that the carrier answered with an error, and those that came while it was closed.
+    /// Number of requests that the carrier failed with HTTP 500. Requests refused while it was closed are counted in
+    /// `carrier_turned_away`.
     carrier_errors: u64,
     carrier_turned_away: u64,
     problems: Vec<String>,
@@ -41,19 +42,19 @@ pub struct Report {
 struct OrderRow {
     order: u64,
     customer: String,
-    /// Packers that vanished with it in hand.
+    /// Number of times that a worker disappeared, or let its lease expire, while processing the order.
     workers_lost: usize,
-    /// Attempts that were spent on it.
+    /// Number of failed attempts in the order's history.
     retries: usize,
-    /// How often the carrier was asked to book it.
+    /// Number of booking requests that the carrier received for the order.
     bookings: u64,
-    /// Numbers of its shipments.
+    /// The numbers of the shipments booked for the order. There must be exactly one.
     shipments: Vec<u64>,
-    /// Its deadline passed.
+    /// True if the order became a dead letter, as happens when it misses its deadline.
     overdue: bool,
-    /// The place of its customer's mails among all.
+    /// The positions of this order's emails among all sent emails, starting at 1. There must be exactly one.
     mails: Vec<usize>,
-    /// Message-ID of the mail, up to the @.
+    /// Id of the order's shipping notice, which is also the part of the email's Message-ID before the `@`.
     notice: Option<Uuid>,
 }
 
@@ -94,7 +95,8 @@ impl Findings {
         shipments.filter(move |shipment| shipment.order == order)
     }
 
-    /// Counts the events of these kinds in the history of an order and everything made from it.
+    /// Counts the events of these kinds in the histories of all messages whose origin is `order`, including redriven
+    /// copies.
     fn events(&self, order: u64, kinds: &[MessageEventKind]) -> usize {
         let messages = self.messages.iter();
         let events = messages
@@ -127,7 +129,7 @@ impl Findings {
         }
     }
 
-    /// Everything about an order that is not as it has to be.
+    /// Returns a description of each check that the order fails.
     fn problems(&self, order: &ShopOrder, row: &OrderRow) -> Vec<&'static str> {
         let has_left = self.shipments(order.id).all(|shipment| shipment.shipped);
         let was_lost = self.shipments(order.id).any(|shipment| shipment.lost);
@@ -151,7 +153,7 @@ impl Findings {
 }
 
 impl Report {
-    /// Judges what was found.
+    /// Checks the collected records and builds the report.
     pub fn new(findings: Findings) -> Self {
         let mut rows = Vec::new();
         let mut problems = Vec::new();
@@ -195,7 +197,7 @@ impl Report {
         }
     }
 
-    /// Returns true if everything is as it has to be.
+    /// Returns true if every check passed.
     pub fn is_clean(&self) -> bool {
         self.clean
     }

@@ -1,4 +1,4 @@
-//! The whole story, from three empty nodes to the report.
+//! Runs the shipping demo's whole scenario, from starting three empty nodes to building the report.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -21,15 +21,16 @@ use super::part::Part;
 use super::report::{Findings, Report};
 use super::{Args, ORDERS, SHIPPED, browser, faults, packers, stages, web};
 
-/// Time limit for calls that wait for a leader.
+/// Timeout for calls to the cluster, which may have to wait for a leader election.
 const CALL_MAX: Duration = Duration::from_secs(30);
-/// Shortest time for which the shop waits for the carrier's answer.
+/// Lower bound on the timeout for calls to the carrier, which otherwise is one simulated day.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
-/// Time without any news after which the demonstration gives up: longer than any order may wait, and a minute.
+/// The demo fails if no order makes progress for this many simulated days plus `STANDSTILL`. That is longer than any
+/// order's deadline.
 const STANDSTILL_DAYS: u32 = 20;
 const STANDSTILL: Duration = Duration::from_secs(60);
 
-/// Everything that the story looks at.
+/// The components that the scenario's script drives and observes.
 struct Story<'a> {
     args: &'a Args,
     cluster: &'a Cluster,
@@ -39,7 +40,7 @@ struct Story<'a> {
     shop: JsonClient,
 }
 
-/// Tells the story on nodes that are configured and not started. With `--serve` it has no end.
+/// Runs the scenario on nodes that are configured but not yet started. With `--serve`, returns only on an error.
 pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Result<Report> {
     let day = args.day;
     let addresses = nodes.addresses().join(",");
@@ -102,7 +103,8 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
     }
 }
 
-/// What else goes on has no end of its own: it ends early with an error.
+/// Awaits a background task that is meant to run forever, and turns its ending into an error that names the task
+/// (`what`).
 async fn early(what: &'static str, rest: impl Future<Output = Result<()>>) -> Error {
     match rest.await {
         Ok(()) => anyhow!("{what} ended"),
@@ -115,7 +117,8 @@ fn admin(cluster: &Cluster) -> Admin {
 }
 
 impl Story<'_> {
-    /// Places the orders, while the leader is killed and the carrier closes, and waits until everything is done.
+    /// Places the orders while injecting the leader kill and the carrier outage, and waits until every order is
+    /// notified and delivered.
     async fn play(&self, nodes: &mut Nodes) -> Result<()> {
         let Args {
             orders, day, seed, ..
@@ -129,7 +132,8 @@ impl Story<'_> {
             faults::wait_placed(self.board, orders.div_ceil(3)).await?;
             faults::kill_the_leader(self.cluster, nodes, day, self.screen).await
         };
-        // However long the node takes to come back, the last orders find the carrier closed.
+        // Run concurrently with the leader kill, so that the last orders meet the closed carrier however long the node
+        // takes to restart.
         let closing = async {
             faults::wait_placed(self.board, (2 * orders).div_ceil(3)).await?;
             faults::close_the_carrier(self.cluster, self.carrier, day, self.screen).await
@@ -161,7 +165,8 @@ impl Story<'_> {
         }
     }
 
-    /// Waits until the interface of the orders has delivered everything, also what was redriven.
+    /// Waits until the interface `orders` has delivered every message, including redriven copies, and has no dead
+    /// letters.
     async fn wait_delivered(&self) {
         loop {
             if let Ok(orders) = admin(self.cluster).get_interface(ORDERS).await {

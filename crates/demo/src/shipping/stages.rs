@@ -1,8 +1,8 @@
-//! The stages `schedule` and `track`: the carrier books an order's shipment, and is asked until it has left.
+//! The stages `schedule` and `track`, which book an order's shipment with the carrier and poll until the parcel ships.
 //!
-//! A stage may run twice for an order, even at once. So a shipment is booked under the assignment's idempotency key,
-//! and telling the customer is no part of a stage but a message of another interface, under an id that is the same
-//! however often the stage runs.
+//! A stage may run twice for the same order, even concurrently, so both must be idempotent. The shipment is therefore
+//! booked under the assignment's idempotency key. The stage does not email the customer itself: it sends a message to
+//! another interface, with an id that is the same in every run of the stage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,14 +21,14 @@ use super::json_client::{CallFailure, JsonClient};
 use super::mail::Notice;
 use super::{ORDERS, SHIPPED};
 
-/// Time that an order may take from its first look at its shipment on, in days.
+/// Deadline of the stage `track`, in simulated days from the first poll of the order's shipment.
 const DEADLINE_DAYS: u64 = 14;
-/// Header with the number of the order's shipment.
+/// Name of the message header that carries the order's shipment number.
 pub const SHIPMENT: &str = "shipment";
-/// Item of an order that says who gets it.
+/// Key of the multipart order's item that holds the customer's name and email address.
 pub const CUSTOMER: &str = "customer";
 
-/// Does the work of both stages.
+/// The handlers of the stages `schedule` and `track`.
 struct Clerk {
     carrier: JsonClient,
     producer: Producer,
@@ -42,7 +42,7 @@ pub async fn create_interfaces(admin: &Admin, day: Duration) -> Result<()> {
     let pause_ms = u32::try_from(day_ms / 4)?;
     let stage = |name: &str| proto::StageConfig {
         name: name.to_owned(),
-        // Packers crash more often here than elsewhere.
+        // Allow more losses than the default, because the demo kills packers on purpose.
         max_losses: 10,
         backoff_ms: pause_ms,
         pause_ms_max: 4 * pause_ms,
@@ -63,7 +63,7 @@ pub async fn create_interfaces(admin: &Admin, day: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Starts the worker for both stages.
+/// Starts one worker that runs the stages `schedule` and `track`.
 pub fn start(
     cluster: &Cluster,
     carrier: JsonClient,
@@ -91,7 +91,8 @@ pub fn start(
 }
 
 impl Clerk {
-    /// Books the shipment, and waits for its label. The state of a deferral says that it is booked.
+    /// Books the shipment, and then defers until the label is printed. The defer state holds the shipment number, which
+    /// tells later runs that the booking is done.
     async fn schedule(&self, assignment: &Assignment) -> Outcome {
         let order = assignment.message_id();
         self.board.advance(order, Progress::Packed);
@@ -116,7 +117,8 @@ impl Clerk {
         Outcome::complete().with_header(SHIPMENT, number)
     }
 
-    /// Asks for the shipment until it has left, and has the customer notified.
+    /// Polls the shipment, deferring until the parcel has shipped, and then sends the customer's notice to the
+    /// interface `shipped`.
     async fn track(&self, assignment: &Assignment) -> Outcome {
         let Some(number) = assignment.header(SHIPMENT) else {
             return Outcome::reject("it has no shipment");
@@ -152,17 +154,18 @@ impl Clerk {
     fn outcome_of(&self, failure: &CallFailure, assignment: &Assignment) -> Outcome {
         let pause = self.day / 4;
         match failure {
-            // Whether it is done is unknown, and not the order's fault: it is asked for again, under the same key.
+            // After a timeout the outcome is unknown, and the order is not at fault. Defer, which costs no attempt, and
+            // repeat the request with the same idempotency key.
             CallFailure::Unanswered(_) => Outcome::defer(pause, assignment.defer_state().clone()),
             _ if failure.is_refusal() => Outcome::retry(failure.to_string()),
-            // It is closed, or out of reach: that is no order's fault either.
+            // The carrier is closed or unreachable. Report an outage, which costs the order no attempt.
             _ => Outcome::unavailable(pause, failure.to_string()),
         }
     }
 }
 
-/// What the message is called that tells the customer: the same for every run of the stage, also for a redriven order,
-/// and for one whose contents were edited.
+/// Derives the message id of the customer's notice. The id is the same for every run of the stage, even after a redrive
+/// or an edit, so Ordo deduplicates the notice.
 fn notice_id(assignment: &Assignment) -> Uuid {
     let name = format!("{}/{}", assignment.origin(), assignment.stage());
     Uuid::new_v5(&assignment.interface_id(), name.as_bytes())

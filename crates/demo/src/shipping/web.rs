@@ -1,7 +1,7 @@
-//! The shop's web page, and its HTTP API.
+//! The shop's web page and HTTP API.
 //!
-//! Nothing of an open order is kept here: its customer and its items are parts of an order in the cluster. Every
-//! request may be repeated, and a browser that knows the order's id can go on with it.
+//! The server stores no contents of an open order: the customer and the articles are items of a multipart order in the
+//! cluster. Every request is idempotent, and any browser that knows an order's id can continue that order.
 
 use std::sync::Arc;
 
@@ -27,13 +27,13 @@ use super::ORDERS;
 use super::board::{Board, Customer};
 use super::stages::CUSTOMER;
 
-/// An order as a browser finds it.
+/// The contents of an order, as the API returns them to a browser.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Basket {
-    /// 0 until it is placed; then the rest is empty.
+    /// The order's sequence; 0 until the order is placed. After that, the other fields are empty.
     pub sequence: u64,
     pub customer: Option<Customer>,
-    /// Articles and their numbers, in the order in which they came.
+    /// The items as (article, quantity), in the order in which they were added.
     pub items: Vec<(String, u64)>,
 }
 
@@ -42,10 +42,10 @@ struct Shop {
     board: Arc<Board>,
 }
 
-/// Answer to a request that failed.
+/// An error that is converted into the HTTP response of a failed request.
 struct Problem(anyhow::Error);
 
-/// Routes the page and the API.
+/// Builds the router for the web page and the API.
 pub fn router(orders: Orders, board: Arc<Board>) -> Router {
     Router::new()
         .route("/", get(|| async { Html(include_str!("page.html")) }))
@@ -56,7 +56,7 @@ pub fn router(orders: Orders, board: Arc<Board>) -> Router {
         .with_state(Arc::new(Shop { orders, board }))
 }
 
-/// All orders, now and after each change.
+/// Streams the list of all orders as server-sent events: once on connecting, and again after each change.
 async fn events(
     State(shop): State<Arc<Shop>>,
 ) -> Sse<impl Stream<Item = Result<Event, axum::Error>>> {
@@ -73,7 +73,8 @@ async fn begin(
     check(&customer).map_err(|error| UsageError(format!("{error:#}")))?;
     let request = BeginOrderRequest {
         interface: ORDERS.to_owned(),
-        // With the customer as the key, a lost parcel would hold back their other orders.
+        // Use the order id as the key. With the customer as the key, one lost parcel would hold that customer's other
+        // orders.
         key: id.to_string().into(),
         order_id: bytes_of(id),
         ..Default::default()
@@ -115,7 +116,8 @@ async fn show(
     for item in stored.items {
         if item.key == CUSTOMER {
             let customer: Customer = serde_json::from_slice(&item.payload)?;
-            // The browser that began the order may have gone before this program had the cluster's answer.
+            // The board may lack this order: the browser that began it may have disconnected, cancelling the request,
+            // before the cluster replied.
             shop.board.begin(id, &customer);
             basket.customer = Some(customer);
         } else {
@@ -126,7 +128,7 @@ async fn show(
     Ok(Json(basket))
 }
 
-/// Places an order with this number of different articles; returns its sequence.
+/// Completes an order that has `articles` distinct articles, and returns its sequence.
 async fn finish(
     State(shop): State<Arc<Shop>>,
     Path(id): Path<Uuid>,
@@ -153,7 +155,7 @@ fn check(customer: &Customer) -> Result<()> {
         is_name,
         "the name must be 1 to 100 bytes long, without control characters"
     );
-    // Mail servers need an extension for others.
+    // Non-ASCII addresses would require the mail server to support an SMTP extension.
     ensure!(
         email.is_ascii(),
         "the email address must contain only ASCII characters"

@@ -1,6 +1,8 @@
-//! An admin who creates tokens and grants, revokes and grants their role again, while each token is tried on every node.
+//! An admin actor that creates tokens, grants and revokes their role, and revokes the tokens, while requests with each
+//! token probe every node.
 //!
-//! It uses the bare protocol: the client library's retries would hide unknown outcomes and choose the node.
+//! The actor uses raw gRPC, because the client library would hide unknown outcomes behind retries and would choose the
+//! node itself.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,38 +27,40 @@ use super::raw::{Raw, request_with};
 use super::{about, between};
 use crate::access::{AccessHistory, Answer, Change, ChangeKind, Probe};
 
-/// The interface on which the tokens are producers, and another one. Both must exist; their messages are in no history.
+/// The interfaces that the probes use: the tokens have the producer role on the first, and no role on the second. Both
+/// must exist. Their messages are not recorded in any history.
 pub const PROBED_INTERFACES: [&str; 2] = ["probe/in", "probe/out"];
 const SCOPE: &str = PROBED_INTERFACES[0];
 
-/// Tokens in use at once.
+/// Number of tokens that are tested concurrently.
 const TOKENS: usize = 3;
-/// Longer than a run, whatever a clock shows.
+/// Validity of a token that must not expire during the run, even if a node's clock is skewed.
 const LONG_VALIDITY: Duration = Duration::from_secs(86_400);
-/// Time after a revocation for which a token is still tried; long enough to see a node that serves it for too long.
+/// How long a token is still probed after its revocation or expiry. Long enough to catch a node that exceeds the grace
+/// period.
 const TRIED_FOR: Duration = Duration::from_secs(10);
-/// Time limit for an answer.
+/// Timeout for a response.
 const ANSWER_MAX: Duration = Duration::from_secs(4);
 /// Mean pause between two probes of one kind on one node.
 const PACE: Duration = Duration::from_millis(700);
-/// Pause between two attempts of a change.
+/// Pause before a failed request is retried.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// The actor.
+/// Changes tokens and roles, probes the nodes with those tokens, and records both in an `AccessHistory`.
 pub struct AccessActor {
-    /// The cluster, with an admin's token.
+    /// Raw gRPC access to the cluster, with an admin's token.
     pub raw: Raw,
-    /// Receives what it does and sees.
+    /// The history in which the actor records its changes and probes.
     pub history: Arc<Mutex<AccessHistory>>,
-    /// Tells the time since the start of the run.
+    /// Returns the time since the start of the run.
     pub clock: Box<dyn Fn() -> Duration + Send + Sync>,
-    /// What a correct wall clock shows at the start, in milliseconds since 1970.
+    /// The correct wall-clock time at the start of the run, in milliseconds since the Unix epoch.
     pub wall_start_ms: u64,
-    /// The longest time that a frame takes from a node to the actor.
+    /// Upper bound on the network delay of a frame from a node to the actor.
     pub delay_max: Duration,
 }
 
-/// One token on one node.
+/// Repeatedly makes requests to one node with one token, and records whether they are served.
 struct Prober<'a> {
     actor: &'a AccessActor,
     identity: &'a str,
@@ -65,7 +69,7 @@ struct Prober<'a> {
 }
 
 impl AccessActor {
-    /// Runs until it is dropped. `name` begins the names of its tokens.
+    /// Runs the actor until the future is dropped. `name` is the prefix of the token names.
     pub async fn run(&self, name: &str, random: &mut StdRng) {
         let places = (0..TOKENS).map(|place| {
             let mut random = StdRng::seed_from_u64(random.random());
@@ -142,7 +146,7 @@ impl AccessActor {
         created.secret.parse().ok()
     }
 
-    /// Repeats a change until it is acknowledged, or turns out to have been made by an earlier attempt.
+    /// Retries a change until it is acknowledged, or until the response shows that an earlier attempt made it.
     async fn insist(&self, name: &str, identity: &str, kind: ChangeKind) {
         loop {
             let grant = Some(proto::RoleGrant {
@@ -183,7 +187,8 @@ impl AccessActor {
         }
     }
 
-    /// Finds the leader with a read first, since every failed change counts as an unknown outcome.
+    /// Returns a client for the leader. Finds the leader with a read, because a change sent to the wrong node would be
+    /// recorded as an unknown outcome and weaken the checks.
     async fn leader(&self) -> AccessServiceClient<Channel> {
         loop {
             for node in self.raw.addresses() {
@@ -236,7 +241,7 @@ impl Prober<'_> {
             let mut random = StdRng::seed_from_u64(seed ^ kind);
             async move {
                 loop {
-                    // Each returns `None` when it has to connect again.
+                    // Ignore the result: each probe returns when it is done or has to reconnect.
                     match kind {
                         0 => this.list().await,
                         1 => this.watch().await,
@@ -249,7 +254,7 @@ impl Prober<'_> {
         join_all(kinds).await;
     }
 
-    /// Makes a call that followers serve, too.
+    /// Probes with a stale-OK list of interfaces, a call that followers serve too.
     async fn list(&self) -> Option<()> {
         let request = proto::ListInterfacesRequest {
             stale_ok: true,
@@ -264,7 +269,7 @@ impl Prober<'_> {
         Some(())
     }
 
-    /// Watches all interfaces, for as long as the node serves that.
+    /// Probes with a watch of all interfaces, and records each frame until the stream ends.
     async fn watch(&self) -> Option<()> {
         let mut client = WatchServiceClient::new(self.channel());
         let opened = self.now();
@@ -278,7 +283,8 @@ impl Prober<'_> {
         }
     }
 
-    /// Sends messages to both interfaces on one stream, one at a time.
+    /// Probes with an ingest stream, which sends one message at a time to the interface in scope or to the one out of
+    /// scope.
     async fn ingest(&self, random: &mut StdRng) -> Option<()> {
         let mut client = IngestServiceClient::new(self.channel());
         let opened = self.now();
@@ -312,7 +318,8 @@ impl Prober<'_> {
         }
     }
 
-    /// Records a call that was denied.
+    /// Returns the response of a successful call. For a failed call returns `None`, and records a probe if the cause
+    /// was an access denial.
     fn admitted<T>(
         &self,
         what: &'static str,
@@ -352,7 +359,8 @@ impl Prober<'_> {
     }
 }
 
-/// Waits for a response. The error is [`Reason::Unspecified`] if no node gave one.
+/// Waits for a response, with a timeout. The error is the refusal's reason, or [`Reason::Unspecified`] if the node did
+/// not respond.
 async fn answered<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Reason> {
     match timeout(ANSWER_MAX, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
@@ -361,7 +369,7 @@ async fn answered<T>(call: impl Future<Output = Result<Response<T>, Status>>) ->
     }
 }
 
-/// `None` for a refusal that says nothing about access.
+/// Maps a refusal to the access decision that it expresses; `None` if the refusal is unrelated to access control.
 fn denial(reason: Reason) -> Option<Answer> {
     match reason {
         Reason::Unauthenticated | Reason::CredentialsRevoked | Reason::PermissionDenied => {

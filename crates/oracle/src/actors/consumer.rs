@@ -1,4 +1,5 @@
-//! A consumer: acknowledges, in batches, unless a message's script says otherwise, and rejects some afterwards.
+//! The consumer actor, which acknowledges deliveries in batches, retries or rejects those whose payload script says so,
+//! and reports late rejections for some.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,52 +21,56 @@ use crate::history::{AnswerKind, Content, EventBody, Traits};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// Time that an acknowledgement waits for another delivery.
+/// How long the consumer waits for another delivery before acknowledging a partial batch.
 const GATHER: Duration = Duration::from_millis(100);
-/// Time without a delivery after which a consumer leaves that does so when idle.
+/// With `leaves_when_idle_until`, the consumer disconnects after this long without a delivery.
 const IDLE: Duration = Duration::from_millis(3);
-/// Longest pause requested with an answer.
+/// Maximum delay that the consumer requests in a `retry` or `unavailable` answer.
 const AFTER_MAX: Duration = Duration::from_millis(300);
 
-/// Receivers that reject late do so with the multiples of this sequence, which lets an operator name one.
+/// Late rejections hit the sequences that are multiples of this number. The fixed pattern lets the operator actor name
+/// a rejected sequence.
 pub(super) const REJECTED_LATE_EVERY: u64 = 23;
-/// Time from a delivery to its late rejection.
+/// Delay from handling a delivery to reporting its late rejection.
 const LATE: Duration = Duration::from_millis(500);
 
-/// Behaviour of a consumer.
+/// Parameters of a consumer actor.
 #[derive(Clone, Debug)]
 pub struct ConsumerPlan {
-    /// Seed for all its random choices.
+    /// Seed for the consumer's random choices.
     pub seed: u64,
-    /// The interfaces and destinations it serves.
+    /// The (interface, destination) pairs that the consumer serves.
     pub subscriptions: Vec<(Name, Name)>,
-    /// Prefixes and destinations. If there are any, it subscribes to these, and declines what it does not serve.
+    /// The (interface prefix, destination) pairs to subscribe to. If this is not empty, the consumer subscribes by
+    /// prefix instead of by name, and declines offers that are not in `subscriptions`.
     pub prefixes: BTreeSet<(String, Name)>,
-    /// Most deliveries per acknowledgement.
+    /// Maximum number of deliveries that one acknowledgment covers.
     pub batch: u32,
     /// Mean time for handling one delivery.
     pub pace: Duration,
-    /// Messages in a thousand that it answers with "unavailable".
+    /// Probability, in thousandths, of answering a message with `unavailable`.
     pub unavailable: u16,
-    /// Deliveries in a thousand at which it stalls.
+    /// Probability, in thousandths, of stalling on a delivery.
     pub stalls: u16,
-    /// Length of a stall.
+    /// Duration of each stall.
     pub stall: Duration,
-    /// Makes it leave and come back.
+    /// When the consumer disconnects and reconnects; `None` to stay connected.
     pub lives: Option<Lives>,
-    /// Makes it leave as soon as there is nothing to do and come back, until this is cancelled. With `max_in_flight` = 1
-    /// it then takes one message in each life, which would not drain a backlog.
+    /// Until this token is cancelled, the consumer disconnects whenever it is idle, and then reconnects. The behavior
+    /// has to end at some point, because with `max_in_flight` = 1 each connection takes only one message, which would
+    /// not drain a backlog.
     pub leaves_when_idle_until: Option<CancellationToken>,
-    /// Stores the last position with its own data, and presents it when it comes back.
+    /// True if the consumer stores its last position, and presents that position when it subscribes again.
     pub keeps_position: bool,
-    /// Most deliveries unacknowledged at once; 0 for as many as the destination allows.
+    /// Maximum number of unacknowledged deliveries; 0 for as many as the destination allows.
     pub credits: u32,
-    /// Makes it reject some messages after their delivery, until this is cancelled.
+    /// Until this token is cancelled, the consumer reports late rejections for some delivered messages. `None` for no
+    /// late rejections.
     pub rejects_late_until: Option<CancellationToken>,
 }
 
 impl ConsumerPlan {
-    /// Draws a plan for these destinations.
+    /// Generates a random plan that serves these (interface, destination) pairs.
     pub fn draw(random: &mut StdRng, subscriptions: &[(Name, Name)]) -> Self {
         Self {
             seed: random.random(),
@@ -94,13 +99,13 @@ impl ConsumerPlan {
     }
 }
 
-/// The last position that the receiver of each subscription has stored.
+/// The last position that the receiver has stored, keyed by (interface, destination).
 type Positions = Arc<Mutex<BTreeMap<(Name, Name), Position>>>;
 
-/// Consumes until `stop`, then acknowledges everything handled and returns its grants.
+/// Runs a consumer actor until `stop` is cancelled, then acknowledges the handled deliveries and gives up its grants.
 ///
 /// # Errors
-/// The client library rejects the plan.
+/// The client library rejects the plan's settings.
 pub async fn consume(
     cluster: Cluster,
     event_log: EventLog,
@@ -176,11 +181,11 @@ pub async fn consume(
 }
 
 fn lock(positions: &Positions) -> std::sync::MutexGuard<'_, BTreeMap<(Name, Name), Position>> {
-    // A panic can't leave it half changed: every change is one insert.
+    // Poisoning is harmless: every change is a single insert, so a panic can't leave the map inconsistent.
     positions.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What the subscriptions of one life of a consumer share.
+/// Creates the subscription handlers for one connection of a consumer, and holds the state that they share.
 #[derive(Clone)]
 struct Servers {
     admin: Admin,
@@ -218,7 +223,8 @@ impl Servers {
             let PrefixEvent::Offer(offer) = event else {
                 continue;
             };
-            // A destination must not repeat its random choices each time that it is offered.
+            // Change the seed for every offer, so that a destination that is offered again does not repeat the same
+            // random choices.
             self.plan.seed = sub_seed(self.plan.seed, "offer");
             let is_offered =
                 |key: &&(Name, Name)| *key.0 == *offer.interface() && key.1 == destination;
@@ -234,7 +240,7 @@ impl Servers {
     }
 }
 
-/// Serves one subscription.
+/// Handles and answers the deliveries of one subscription.
 struct Server {
     admin: Admin,
     plan: ConsumerPlan,
@@ -242,9 +248,9 @@ struct Server {
     random: StdRng,
     interface: Name,
     destination: Name,
-    /// Last epoch recorded.
+    /// The epoch of the latest recorded delivery; 0 before the first.
     epoch: u64,
-    /// Last delivery that is done but not acknowledged.
+    /// The latest delivery that has been handled but not yet acknowledged.
     unacknowledged: Option<Delivery>,
     count: u32,
     positions: Positions,
@@ -264,11 +270,11 @@ impl Server {
                 next = tokio::time::timeout(gather, subscription.next()) => next,
             };
             match next {
-                // The next value may be on its way.
+                // The consumer is idle, so disconnect. The next delivery may already be in flight.
                 Err(_) if gather == IDLE => break,
                 Err(_) => self.acknowledge(),
                 Ok(Some(Ok(delivery))) => self.handle(&subscription, delivery, &leave).await,
-                // The cluster ended it, or the consumer was closed.
+                // The cluster ended the subscription, or the consumer was closed.
                 Ok(Some(Err(_)) | None) => break,
             }
         }
@@ -301,16 +307,18 @@ impl Server {
                 }
             }
             Some((kind, answer)) => {
-                // Only the first unacknowledged delivery can be refused.
+                // Acknowledge the earlier deliveries first, because only the first unacknowledged delivery can be
+                // refused.
                 self.acknowledge();
                 self.record(kind, &delivery);
-                // If the grant has ended, the delivery comes again to its next holder.
+                // Ignore an error: if the grant has ended, the message is redelivered to the next holder.
                 let _ = delivery.answer(answer);
             }
         }
     }
 
-    /// Records a delivery, and before it the grant if the delivery still belongs to it.
+    /// Records a delivery in the history. If the delivery starts a new epoch whose grant is still current, records that
+    /// grant first.
     fn note(&mut self, subscription: &Subscription, delivery: &Delivery) {
         let interface = self.interface.clone();
         let destination = self.destination.clone();
@@ -369,7 +377,7 @@ impl Server {
         }
     }
 
-    /// Chooses an answer other than an acknowledgement, if the script asks for one.
+    /// Returns a negative answer if the message's script or the plan's odds call for one, or `None` to acknowledge.
     fn refusal(&mut self, delivery: &Delivery) -> Option<(AnswerKind, Answer)> {
         let payload = delivery.message().map(|message| &message.payload)?;
         let at = Script::of(payload).destinations.remove(&self.destination);
@@ -386,7 +394,8 @@ impl Server {
             .then(|| (AnswerKind::Reject, Answer::reject(reason)))
     }
 
-    /// Rejects a message a while after it was taken, if it is one of those. The acknowledgement may not be recorded by then.
+    /// Schedules a late rejection of the delivery, if its sequence is a multiple of `REJECTED_LATE_EVERY`. The
+    /// rejection may reach the cluster before the acknowledgment does.
     fn reject_late(&self, delivery: &Delivery) {
         let sequence = delivery.sequence();
         let is_rejected =

@@ -1,4 +1,4 @@
-//! What an operator decides about messages, recorded as a call each.
+//! The administrative calls that operator actors make, each recorded in the history as a request and a response.
 
 use std::time::Duration;
 
@@ -16,21 +16,21 @@ use crate::history::{Decision, EventBody, OperateResult, OperatorAction, Redrive
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// Pause between two looks at what is held.
+/// Interval at which `settle` polls for holds and paused interfaces.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// An operator who makes calls.
+/// Makes an operator's administrative calls, and records them in the history.
 pub(super) struct Operator<'a> {
     pub(super) admin: Admin,
     pub(super) event_log: &'a EventLog,
 }
 
-/// What an operator wants to become of a failed message.
+/// An operator's decision about a failed message, including the new payload of an edit.
 #[derive(Clone, Debug)]
 pub(super) enum Wish {
     Retry,
     Skip,
-    /// Try it again with this payload.
+    /// Retry the message with this payload.
     Edit(Bytes),
 }
 
@@ -64,7 +64,7 @@ impl Wish {
 }
 
 impl Operator<'_> {
-    /// Makes a call about a message, and records it. Returns its result.
+    /// Records an operator's request about a message, awaits `call`, and records and returns the result.
     pub(super) async fn call(
         &self,
         interface: &Name,
@@ -96,7 +96,8 @@ impl Operator<'_> {
         result
     }
 
-    /// Decides about something that is held, in the turn or under the number with which it was listed.
+    /// Resolves a held message or a held key. The request names the turn or generation that `held` lists, so it is
+    /// refused if the hold has changed since.
     pub(super) async fn decide(&self, held: &Held, wish: &Wish) -> OperateResult {
         let interface = Name::from(held.interface.as_str());
         let (decision, edit) = wish.to_wire();
@@ -144,7 +145,7 @@ impl Operator<'_> {
         self.call(&interface, about, action, resolved).await
     }
 
-    /// Cancels a message, for one destination or, with an empty name, for all.
+    /// Cancels a message for one destination, or for all if `destination` is empty.
     pub(super) async fn cancel(&self, interface: &Name, sequence: u64, destination: &str) {
         let request = CancelMessageRequest {
             interface: interface.to_string(),
@@ -161,7 +162,7 @@ impl Operator<'_> {
         self.call(interface, about, action, cancelled).await;
     }
 
-    /// Redrives the oldest dead letters, at most `limit`.
+    /// Redrives up to `limit` of the oldest dead letters in one call.
     pub(super) async fn redrive_all(&self, interface: &Name, limit: u32) {
         let request = RedriveDeadLettersRequest {
             interface: interface.to_string(),
@@ -193,7 +194,7 @@ impl Operator<'_> {
         self.call(interface, about, action, redriven).await;
     }
 
-    /// Sends delivered messages to a destination once more.
+    /// Resends an inclusive range of delivered messages to a destination.
     pub(super) async fn resend(
         &self,
         interface: &Name,
@@ -220,7 +221,8 @@ impl Operator<'_> {
         self.call(interface, about, action, resent).await;
     }
 
-    /// Sends originals through the stages again, for one destination or for all. They are few enough for one block.
+    /// Reprocesses an inclusive range of messages, for the destination `only` or for all. The range must be small
+    /// enough for the cluster to append all copies in one block of consecutive sequences.
     pub(super) async fn reprocess(
         &self,
         there: &proto::Interface,
@@ -248,7 +250,7 @@ impl Operator<'_> {
             .await;
     }
 
-    /// Dismisses one late rejection of a destination, or all.
+    /// Dismisses a destination's late rejection of the sequence `only`, or all of its late rejections for `None`.
     pub(super) async fn dismiss(&self, interface: &Name, destination: &str, only: Option<u64>) {
         let request = proto::DismissRejectionsRequest {
             final_rejections: false,
@@ -267,19 +269,19 @@ impl Operator<'_> {
         self.call(interface, about, action, dismissed).await;
     }
 
-    /// Pauses or drains an interface, or lets it go on.
+    /// Sets an interface's `paused` and `draining` flags. The call is not recorded in the history.
     pub(super) async fn set_pause(&self, interface: &proto::Interface, paused: bool, drain: bool) {
         let mut config = interface.config.clone().unwrap_or_default();
         (config.paused, config.draining) = (paused, drain);
         let name = &interface.name;
         let version = interface.config_version;
-        // Where another change came first the next look shows it.
+        // Ignore a failure, such as a conflict with a concurrent change. The next poll shows the actual state.
         let _ = self.admin.update_interface(name, version, config).await;
     }
 }
 
-/// Sees to it until `stop` that nothing waits for an operator: gives up what failed, ends holds of keys, and lets
-/// paused interfaces go on.
+/// Until `stop` is cancelled, resolves everything that waits for an operator, so that a run can finish: skips held
+/// messages, ends key holds, and resumes paused or draining interfaces.
 pub async fn settle(
     cluster: Cluster,
     event_log: EventLog,

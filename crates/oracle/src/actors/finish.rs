@@ -1,4 +1,5 @@
-//! Beginning and end of a run: creates and declares the interfaces, and reads the final state of everything.
+//! Setup and conclusion of a run: creates the interfaces and declares them in the history, and records the cluster's
+//! final state.
 
 use std::time::Duration;
 
@@ -12,32 +13,32 @@ use crate::history::{EventBody, InterfaceShape, InterfaceStatus, MessageEvent, T
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// Interfaces examined concurrently.
+/// Maximum number of interfaces that are read concurrently.
 const AT_ONCE: usize = 64;
-/// Pause between two checks whether everything is done.
+/// Interval between polls while waiting for an interface to drain.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Reasons why the final state could not be read, or was not reached.
+/// Why a run's final state could not be read, or was not reached.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FinishError {
-    /// A call failed.
+    /// A call to the cluster failed.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// Not everything was done in the time allowed. The state reached was recorded.
+    /// An interface did not drain before the timeout. The state that was reached has been recorded in the history.
     #[error("after {waited:?} {interface} is not done: {status:?}")]
     NotDone {
-        /// The first unfinished interface.
+        /// The first interface that had not drained.
         interface: Name,
-        /// State of that interface.
+        /// The interface's state at the timeout.
         status: Box<InterfaceStatus>,
-        /// The time allowed.
+        /// The timeout that expired.
         waited: Duration,
     },
 }
 
-/// Creates an interface, declares it in the history, and returns its shape with defaults filled in. If it exists
-/// already, because the answer to an earlier try was lost, it is declared as it is.
+/// Creates an interface, declares it in the history, and returns its configuration with the defaults filled in. If the
+/// interface already exists, because the response to an earlier try was lost, the existing configuration is declared.
 ///
 /// # Errors
 /// The call failed.
@@ -60,10 +61,14 @@ pub async fn declare(
     Ok(shape)
 }
 
-/// Waits, for up to `patience`, until every destination of these interfaces has received everything and no key is held,
-/// and records the final state of the interfaces, their messages and their dead letters, what a watch from the beginning
-/// tells, and what operators did. Nobody may send or operate any more, except for [`settle`](super::settle); workers and
-/// consumers must still be running. Returns the cursor of the last event that the watch reported.
+/// Waits for the interfaces to drain, and records the final state that the checks need.
+///
+/// Waits up to `patience` until every destination has received everything and no key is held. Then records the state of
+/// the interfaces, their messages and dead letters, the audit trail, and the events of a watch from the beginning.
+/// Returns the cursor of that watch's last event.
+///
+/// Producers and operators must have stopped, except for [`settle`](super::settle). Workers and consumers must still be
+/// running.
 ///
 /// # Errors
 /// See [`FinishError`].
@@ -110,7 +115,8 @@ fn is_done(status: &InterfaceStatus) -> bool {
     status.held_keys == 0 && destinations.all(|d| d.checkpoint == last)
 }
 
-/// True once the last message is finished: outcomes are reported and counted in entries after the checkpoints moved.
+/// Returns true once the interface's last message is finished. Checkpoints alone do not show that, because outcomes are
+/// reported and counted in later log entries.
 async fn has_finished(cluster: &Cluster, interface: &Name, status: &InterfaceStatus) -> bool {
     use proto::MessageStatus::{Failed, Filtered, Ready};
     if status.last_sequence == 0 {
@@ -140,7 +146,8 @@ async fn drained(
     }
 }
 
-/// Records the final state of an interface and of everything in it. Returns how often a message ended for a destination.
+/// Records the final state of an interface, its account, its messages and its dead letters. Returns the number of
+/// deliveries and skips, summed over the destinations.
 async fn take_down(
     cluster: &Cluster,
     event_log: &EventLog,
@@ -224,7 +231,7 @@ async fn read_dead_letters(
     }
 }
 
-/// Reads a UUID; nil if a node sent anything else, and no check accepts that as a message's.
+/// Parses a UUID. Malformed bytes give the nil UUID, which no check accepts as a message id.
 pub(super) fn uuid_of(bytes: &[u8]) -> Uuid {
     Uuid::from_slice(bytes).unwrap_or_default()
 }

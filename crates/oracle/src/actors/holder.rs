@@ -1,4 +1,5 @@
-//! An operator who puts holds on destinations for a moment, and checks that they last and that nothing more is sent.
+//! An operator actor that briefly holds destinations, and checks that each hold persists and that nothing new is
+//! delivered during it.
 
 use std::time::Duration;
 
@@ -13,13 +14,14 @@ use crate::history::EventBody;
 use crate::name::Name;
 use crate::recorder::EventLog;
 
-/// Mean length of a hold, and of the pause after it.
+/// Mean duration of a hold, and of the pause after it.
 const PACE: Duration = Duration::from_millis(800);
-/// Time limit for a call.
+/// Timeout for each call.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Holds one of the interfaces after the other until `stop`. It goes on ending holds until it is dropped, because a call
-/// without an answer may take effect later. Nobody else may begin or end a hold on these interfaces.
+/// Holds and resumes the interfaces in turn until `stop` is cancelled. After that it keeps ending holds until the
+/// future is dropped, because an unanswered call may still take effect. No other actor may begin or end an operator
+/// hold on these interfaces.
 pub async fn hold_deliveries(
     cluster: Cluster,
     event_log: EventLog,
@@ -42,7 +44,7 @@ pub async fn hold_deliveries(
         }
         for there in destinations(&admin, interface).await {
             if there.operator_hold.is_some() {
-                // With the turn, a call that arrives late cannot end a later hold.
+                // Name the turn, so that a delayed call cannot end a later hold.
                 let turn = Some(there.turn);
                 let _ = admin.end_delivery_hold(interface, &there.name, turn).await;
             }
@@ -51,7 +53,8 @@ pub async fn hold_deliveries(
     }
 }
 
-/// Holds the first destination or all during `pause`. Describes what went wrong, if anything did.
+/// Holds the first destination (with `only_one`) or all destinations, and waits for `pause`. Returns a description of
+/// the violation if a hold ended by itself or new deliveries were sent.
 async fn hold(
     admin: &Admin,
     interface: &Name,
@@ -76,7 +79,7 @@ async fn hold(
     ))
 }
 
-/// The interface's destinations; none if it cannot be read now.
+/// Returns the state of the interface's destinations, or an empty list if the read fails.
 async fn destinations(admin: &Admin, interface: &Name) -> Vec<DestinationState> {
     let there = admin.get_interface(interface).await;
     there.map(|there| there.destinations).unwrap_or_default()

@@ -1,12 +1,12 @@
-//! Actors that drive a cluster and record what they see. Well-behaved ones use the client library as a user's program
-//! does; rogues speak the bare protocol.
+//! Actors: simulated clients that drive a cluster and record their requests and observations in a history. Well-behaved
+//! actors use the client library, as a user's program does. *Rogue* actors misbehave on purpose, and use raw gRPC.
 //!
-//! Each is an async function that runs until its plan is carried out or its token is cancelled, and then leaves in an
-//! orderly way. Aborting its task instead simulates a crash: pending calls stay without an answer, as they should. An
-//! actor that comes back after a crash needs another name, since a producer's order only holds for one life.
+//! Each actor is an async function that runs until its plan is complete or its token is cancelled, and then shuts down
+//! cleanly. Aborting the task instead simulates a crash: pending calls remain unanswered in the history. An actor that
+//! restarts after a crash needs a new name, because producer order is guaranteed only between crashes.
 //!
-//! All random choices come from seeds in the plans, and the work on a message depends on that message alone, so that it
-//! is independent of other actors' pace.
+//! All random choices derive from seeds in the plans. The work on a message depends only on that message, and so is
+//! independent of the other actors' timing.
 
 mod access;
 mod consumer;
@@ -57,21 +57,21 @@ pub use stalled_worker::{StalledWorkerPlan, stall};
 pub use watcher::{Bookmark, WatcherPlan, watch};
 pub use worker::{Outages, WorkerPlan, work};
 
-/// Divides an actor's life into pieces: it leaves after a while, and comes back.
+/// Makes an actor disconnect and reconnect periodically. A *life* is the time from connecting to disconnecting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lives {
-    /// Shortest life.
+    /// Minimum time for which the actor stays connected.
     pub min: Duration,
-    /// Longest life.
+    /// Maximum time for which the actor stays connected.
     pub max: Duration,
-    /// Pause between two lives.
+    /// Time from disconnecting to reconnecting.
     pub pause: Duration,
-    /// Percentage of lives that end abruptly.
+    /// Percentage of disconnects that are abrupt, without a clean shutdown.
     pub abrupt_percent: u8,
 }
 
 impl Lives {
-    /// Draws lives of 1 to 10 s with pauses of up to 2 s, some of which end abruptly.
+    /// Generates a random schedule: connected for 1 to 10 s, then disconnected for up to 2 s, sometimes abruptly.
     pub fn draw(random: &mut StdRng) -> Self {
         let min = Duration::from_millis(random.random_range(1_000..4_000));
         Self {
@@ -82,7 +82,8 @@ impl Lives {
         }
     }
 
-    /// Draws lives of moments, so that somebody comes or leaves at every step of a message.
+    /// Generates a schedule with very short connections, so that connects and disconnects coincide with every step of a
+    /// message's processing.
     pub fn restless(random: &mut StdRng) -> Self {
         let min = Duration::from_millis(random.random_range(5..100));
         Self {
@@ -93,10 +94,11 @@ impl Lives {
         }
     }
 
+    /// Returns a random time for which the actor stays connected. Without a schedule, that is longer than any run.
     fn length(lives: Option<&Self>, random: &mut StdRng) -> Duration {
         match lives {
             Some(lives) => between(random, lives.min, lives.max),
-            // A century: no run lasts so long.
+            // A century stands for "never disconnect".
             None => Duration::from_secs(100 * 365 * 24 * 60 * 60),
         }
     }
@@ -106,13 +108,13 @@ impl Lives {
     }
 }
 
-/// Derives a seed for one part of the choices that depend on `seed`.
+/// Derives an independent seed from `seed` for the purpose named by `part`.
 #[must_use]
 pub fn sub_seed(seed: u64, part: &str) -> u64 {
     xxh3_64_with_seed(part.as_bytes(), seed)
 }
 
-/// Sleeps for `pause`; returns false if `stop` came first.
+/// Sleeps for `pause`. Returns false if `stop` was cancelled first.
 pub(crate) async fn paused(pause: Duration, stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
@@ -127,7 +129,7 @@ fn between(random: &mut StdRng, min: Duration, max: Duration) -> Duration {
     Duration::from_micros(random.random_range(min..=max.max(min)))
 }
 
-/// Draws a pause between zero and twice the `mean`.
+/// Returns a random duration, uniformly distributed between zero and twice `mean`.
 pub(crate) fn about(random: &mut StdRng, mean: Duration) -> Duration {
     between(random, Duration::ZERO, mean * 2)
 }
@@ -136,7 +138,7 @@ fn reason_name(reason: Reason) -> String {
     reason.as_str_name().to_owned()
 }
 
-/// Converts the result of a report or an answer.
+/// Converts the protocol's result of a report or an answer to the verdict that the history records.
 fn verdict(reason: i32, text: &str) -> Verdict {
     match Reason::try_from(reason) {
         Ok(Reason::Unspecified) => Verdict::Recorded,
@@ -147,7 +149,7 @@ fn verdict(reason: i32, text: &str) -> Verdict {
     }
 }
 
-/// Reason why an administrative call certainly changed nothing; `None` if that is not certain.
+/// Returns the name of the reason if the failed call certainly changed nothing, or `None` if it may have taken effect.
 fn certain_refusal(error: &CallError) -> Option<String> {
     match error {
         CallError::Refused(refusal) => Some(reason_name(refusal.reason)),

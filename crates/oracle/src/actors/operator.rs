@@ -1,5 +1,6 @@
-//! An operator: redrives some dead letters and discards others, decides about what is held, sometimes twice or late,
-//! cancels, sends again and reprocesses, dismisses late rejections, and pauses interfaces.
+//! The operator actor, which takes random administrative actions. It redrives and discards dead letters, resolves holds
+//! (sometimes twice or with stale data), cancels, resends and reprocesses messages, dismisses late rejections, and
+//! pauses interfaces.
 
 use std::time::Duration;
 
@@ -21,45 +22,47 @@ use crate::history::{EventBody, OperateResult, OperatorAction};
 use crate::name::Name;
 use crate::recorder::EventLog;
 
-/// Dead letters listed at once.
+/// Page size for listing dead letters.
 const PAGE: u32 = 50;
 
-/// Percentage of looks at which it gives a failed message up, and then changes its mind.
+/// Percentage of rounds in which the operator skips a failed message and then retries it after all.
 const REVISE_PERCENT: u8 = 10;
 
-/// Percentage of looks at which it also reprocesses or dismisses.
+/// Percentage of rounds in which the operator additionally reprocesses messages or dismisses late rejections.
 const REPAIR_PERCENT: u32 = 15;
 
-/// Mean time for which an interface is paused.
+/// Mean time for which the operator pauses an interface.
 const PAUSED: Duration = Duration::from_millis(700);
 
-/// Behaviour of an operator.
+/// Parameters of an operator actor. The actor works in rounds, each of which picks one interface and one kind of action
+/// at random.
 #[derive(Clone, Debug)]
 pub struct OperatorPlan {
-    /// Seed for all its random choices.
+    /// Seed for the operator's random choices.
     pub seed: u64,
-    /// Interfaces that it looks at.
+    /// The interfaces on which the operator acts.
     pub interfaces: Vec<Name>,
-    /// Mean pause between two looks.
+    /// Mean pause between two rounds of actions.
     pub pace: Duration,
-    /// Number of actions in all: a redriven message may fail again.
+    /// Total number of actions, after which the operator stops. A limit is needed because a redriven message may fail
+    /// again.
     pub actions: u32,
-    /// Percentage of actions that discard.
+    /// Percentage of actions on dead letters that are discards. The others are redrives.
     pub discard_percent: u8,
-    /// Percentage of redrives that must be in place.
+    /// Percentage of redrives that are requested as in-place only.
     pub in_place_percent: u8,
-    /// Percentage of looks at what is held.
+    /// Percentage of rounds in which the operator resolves a held message or key.
     pub decide_percent: u8,
-    /// Percentage of looks at which it cancels something.
+    /// Percentage of rounds in which the operator cancels a message.
     pub cancel_percent: u8,
-    /// Percentage of looks at which it redrives or sends again many messages, or pauses an interface.
+    /// Percentage of rounds in which the operator makes a bulk redrive or a resend, or pauses an interface.
     pub many_percent: u8,
-    /// Time limit for a call.
+    /// Timeout for each call.
     pub timeout: Duration,
 }
 
 impl OperatorPlan {
-    /// Draws a plan for these interfaces.
+    /// Generates a random plan for these interfaces.
     pub fn draw(random: &mut StdRng, interfaces: &[Name]) -> Self {
         Self {
             seed: random.random(),
@@ -76,7 +79,7 @@ impl OperatorPlan {
     }
 }
 
-/// Performs its actions, or as many as it can until `stop`.
+/// Runs an operator actor until it has taken the plan's number of actions or `stop` is cancelled.
 pub async fn operate(
     cluster: Cluster,
     event_log: EventLog,
@@ -129,7 +132,8 @@ pub async fn operate(
     }
 }
 
-/// Looks for dead letters, and acts on one if there is any.
+/// Redrives or discards a random dead letter, and possibly a second one with the same key. Returns false if no dead
+/// letter was found.
 async fn resolve_one(
     operator: &Operator<'_>,
     plan: &OperatorPlan,
@@ -143,10 +147,10 @@ async fn resolve_one(
     if dead_letters.is_empty() {
         return false;
     }
-    // A dead letter that is already being redriven is refused, as it should be.
+    // The chosen dead letter may already be in a redrive. The cluster must then refuse the call.
     let dead_letter = &dead_letters[random.random_range(0..dead_letters.len())];
     resolve(operator, plan, interface, dead_letter, random).await;
-    // Order is at stake among those of one key.
+    // Also act on a dead letter with the same key, to exercise the ordering within a key.
     let related = dead_letters.iter().filter(|other| {
         *other != dead_letter && other.key == dead_letter.key && !other.key.is_empty()
     });
@@ -219,8 +223,8 @@ async fn resolve(
     }
 }
 
-/// Gives up a failed message that is not released, acts on an earlier dead letter of its key if there is one, and has
-/// the message tried again after all.
+/// Skips a failed message that is not yet released, redrives or discards an earlier dead letter with the same key if
+/// there is one, and then retries the skipped message. Returns false if no such message was found.
 async fn revise_one(
     operator: &Operator<'_>,
     plan: &OperatorPlan,
@@ -262,8 +266,8 @@ async fn revise_one(
     true
 }
 
-/// Decides about something that is held, if anything is. Sometimes it does so twice, and sometimes about a key as it was
-/// held before.
+/// Resolves a random held message or key, and returns false if nothing is held. To test compare-and-set, it sometimes
+/// decides twice, or first decides with the stale generation of the previous hold, kept in `decided`.
 async fn decide_one(
     operator: &Operator<'_>,
     interface: &Name,
@@ -286,7 +290,7 @@ async fn decide_one(
     let wish = |random: &mut StdRng| match random.random_range(0..3) {
         0 => Wish::Retry,
         1 => Wish::Skip,
-        // It asks for nothing, so it goes through.
+        // The new payload has an empty script, so the edited message succeeds.
         _ => Wish::Edit(Script::default().payload(0, random)),
     };
     let before = decided.take().filter(|before| {
@@ -303,7 +307,8 @@ async fn decide_one(
     true
 }
 
-/// Cancels a message that is not released, or a released one for a destination.
+/// Cancels a random unreleased message for all destinations, or a released but unacknowledged message for the first
+/// destination. Returns false if there is no candidate.
 async fn cancel_one(operator: &Operator<'_>, interface: &Name, random: &mut StdRng) -> bool {
     let Ok(there) = operator.admin.get_interface(interface).await else {
         return false;
@@ -311,7 +316,8 @@ async fn cancel_one(operator: &Operator<'_>, interface: &Name, random: &mut StdR
     let destination = if random.random_bool(0.5) {
         None
     } else {
-        // A watch reports the cancellation of a parked message beside its skip marker, and the checks expect one outcome.
+        // Avoid destinations with held keys. For a parked message, a watch would report both the cancellation and the
+        // skip marker, but the checks expect one outcome.
         there.destinations.first().filter(|it| it.held_keys == 0)
     };
     let (name, after, through) = match destination {
@@ -330,7 +336,8 @@ async fn cancel_one(operator: &Operator<'_>, interface: &Name, random: &mut StdR
     true
 }
 
-/// Redrives many dead letters, sends messages once more, or pauses an interface for a moment.
+/// Makes a bulk redrive, resends a range of messages, or briefly pauses or drains the interface. Returns false if it
+/// did nothing.
 async fn change_many(operator: &Operator<'_>, interface: &Name, random: &mut StdRng) -> bool {
     let Ok(there) = operator.admin.get_interface(interface).await else {
         return false;
@@ -362,7 +369,8 @@ async fn change_many(operator: &Operator<'_>, interface: &Name, random: &mut Std
     true
 }
 
-/// Dismisses late rejections of a destination, or reprocesses some of the messages that it is done with.
+/// Dismisses late rejections of a random destination, or reprocesses a range of messages up to that destination's
+/// checkpoint.
 async fn repair(operator: &Operator<'_>, interface: &Name, random: &mut StdRng) {
     let Ok(there) = operator.admin.get_interface(interface).await else {
         return;

@@ -1,4 +1,5 @@
-//! A producer that builds orders from parts. After a crash it goes on where it was: its orders depend on the plan alone.
+//! A producer actor that builds multipart orders. The orders are derived from the plan alone, so the actor can resume
+//! them after a crash.
 
 use std::time::Duration;
 
@@ -19,28 +20,29 @@ use crate::history::{EventBody, SendResult};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// Pause before a call is repeated.
+/// Pause before a failed call is retried.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Behaviour of a producer of orders.
+/// Parameters of a producer actor that builds multipart orders.
 #[derive(Clone, Debug)]
 pub struct OrderPlan {
-    /// Seed for its orders; the same over its lives.
+    /// Seed from which the orders are derived. Must stay the same when the actor restarts.
     pub seed: u64,
-    /// The interfaces, in turn.
+    /// The interfaces that receive the orders, round-robin.
     pub interfaces: Vec<Name>,
-    /// Number of orders.
+    /// Number of orders to build.
     pub orders: u64,
-    /// Most items in an order.
+    /// Maximum number of items in an order.
     pub items_max: u64,
     /// Mean pause between two calls.
     pub pace: Duration,
-    /// Percentage of items that it adds twice, and of orders that it tries to finish before the last item.
+    /// Percentage of items that are added twice, and also of orders that the actor tries to finish before adding the
+    /// last item.
     pub hasty_percent: u8,
 }
 
 impl OrderPlan {
-    /// Draws a plan for these interfaces.
+    /// Generates a random plan for these interfaces.
     pub fn draw(random: &mut StdRng, interfaces: &[Name]) -> Self {
         Self {
             seed: random.random(),
@@ -52,7 +54,7 @@ impl OrderPlan {
         }
     }
 
-    /// The order with this number: its interface, its id and its items.
+    /// Derives the interface, id and items of order `number` from the plan's seed.
     fn order(&self, number: u64) -> (&Name, Uuid, Vec<OrderItem>) {
         let mut random = StdRng::seed_from_u64(sub_seed(self.seed, &number.to_string()));
         let interface = &self.interfaces[(number % self.interfaces.len() as u64) as usize];
@@ -65,7 +67,7 @@ impl OrderPlan {
     }
 }
 
-/// Time for an order that may run out of it.
+/// Time to live of the orders that are meant to risk expiring before they are finished.
 const SHORT_TTL_MS: u64 = 2_000;
 
 struct Run<'a> {
@@ -75,7 +77,8 @@ struct Run<'a> {
     random: StdRng,
 }
 
-/// Builds the plan's orders, or as many as it can until `stop`. `life` tells its lives apart.
+/// Builds the plan's multipart orders, until all are done or `stop` is cancelled. `life` numbers the actor's restarts,
+/// so that each restart makes different random choices.
 pub async fn build_orders(
     cluster: Cluster,
     event_log: EventLog,
@@ -102,15 +105,15 @@ pub async fn build_orders(
 }
 
 impl Run<'_> {
-    /// Builds one order, wherever an earlier life left it. Returns `None` if it was given up: its time was over, or it is
-    /// not known any more.
+    /// Builds one order, resuming from the items that were added before a crash. Returns `None` if the order was
+    /// abandoned, because it expired or the cluster no longer knows it.
     async fn build(&mut self, number: u64) -> Option<()> {
         let (interface, id, items) = self.plan.order(number);
         let order_id = Bytes::copy_from_slice(id.as_bytes());
         let begin = BeginOrderRequest {
             interface: interface.to_string(),
             order_id: order_id.clone(),
-            // One in eight may run out of time.
+            // Every eighth order gets a short time to live, so that it may expire.
             ttl_ms: if number % 8 == 7 { SHORT_TTL_MS } else { 0 },
             key: Bytes::new(),
         };
@@ -159,7 +162,7 @@ impl Run<'_> {
                 continue;
             }
             if at == last && self.is_hasty() {
-                // The last item is missing, so this must be refused.
+                // The last item is still missing, so the cluster must refuse to finish the order.
                 send(self);
                 let _ = self.orders.finish(finish.clone()).await;
             }
@@ -176,13 +179,13 @@ impl Run<'_> {
             tokio::time::sleep(pause).await;
         }
         if number == 7 && there.sequence == 0 {
-            // This one does run out of time.
+            // Make sure that at least this order expires.
             tokio::time::sleep(Duration::from_millis(2 * SHORT_TTL_MS)).await;
         }
         send(self);
         let finished = self.call(|orders| orders.finish(finish.clone())).await;
         let Some(finished) = finished else {
-            // An operator gives up what was left open for too long.
+            // Abandon the expired order, as an operator would.
             let abandon = AbandonOrderRequest {
                 interface: interface.to_string(),
                 order_id,
@@ -203,7 +206,7 @@ impl Run<'_> {
         self.random.random_range(0..100) < self.plan.hasty_percent
     }
 
-    /// Repeats a call until it is answered; `None` if it is refused for good.
+    /// Retries a call until it succeeds. Returns `None` if it is refused permanently.
     async fn call<'a, F, R>(&'a self, call: impl Fn(&'a Orders) -> F) -> Option<R>
     where
         F: Future<Output = Result<R, CallError>>,

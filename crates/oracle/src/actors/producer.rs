@@ -1,4 +1,5 @@
-//! A producer: messages in order, some of them twice, some under a known id with other bytes.
+//! The producer actor, which sends messages in order, repeats some of them, and sometimes reuses a message id with a
+//! different payload.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,42 +17,44 @@ use crate::history::{EventBody, InterfaceShape, Numbered, SendResult};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// Most messages remembered for sending again.
+/// Maximum number of recent messages, per interface, that are kept as candidates for repeats.
 const RECENT_MAX: usize = 32;
 
-/// Behaviour of a producer.
+/// Parameters of a producer actor.
 #[derive(Clone, Debug)]
 pub struct ProducerPlan {
-    /// Seed for all its random choices.
+    /// Seed for the producer's random choices.
     pub seed: u64,
-    /// The interfaces it sends to, in turn.
+    /// The interfaces that receive the messages, round-robin.
     pub interfaces: Vec<InterfaceShape>,
-    /// Number of messages sent in all, not counting repeats.
+    /// Total number of messages to send, not counting repeats.
     pub messages: u64,
     /// Mean pause between two messages; zero to send as fast as possible.
     pub pace: Duration,
-    /// Longest payload, in bytes.
+    /// Maximum payload size, in bytes.
     pub payload_bytes_max: usize,
-    /// Odds of the scripts in the payloads.
+    /// Probabilities of the instructions that payloads carry for workers and consumers.
     pub odds: ScriptOdds,
-    /// Messages in a thousand that are sent again.
+    /// Probability, in thousandths, that a message is followed by a duplicate of a recent message.
     pub repeats: u16,
-    /// Messages in a thousand that are followed by another one under the same id (or number).
+    /// Probability, in thousandths, that a message is followed by a conflicting one: a known id with a different
+    /// payload, or a used producer sequence with a different id.
     pub conflicts: u16,
-    /// Numbers its messages itself, under the actor's name.
+    /// True if the producer gives its messages producer sequences, with the actor's name as the producer name.
     pub numbered: bool,
-    /// Number of keys that its messages have, on each interface; 0 for none.
+    /// Number of distinct message keys on each interface; 0 for messages without keys.
     pub keys: u32,
-    /// Gives up messages that are temporarily refused. Not for a producer that numbers: that would leave gaps.
+    /// True if the producer drops a message after a transient refusal instead of retrying. Must not be combined with
+    /// `numbered`, because that would leave gaps in the producer sequences.
     pub gives_up: bool,
-    /// Most messages unanswered at once.
+    /// Maximum number of messages in flight without a response.
     pub unanswered_max: usize,
-    /// Time that the client library waits on a silent stream before it replays.
+    /// How long the client library waits on a silent stream before it replays the unanswered messages.
     pub stall_max: Duration,
 }
 
 impl ProducerPlan {
-    /// Draws a plan for these interfaces.
+    /// Generates a random plan that sends `messages` messages to these interfaces.
     pub fn draw(random: &mut StdRng, interfaces: &[InterfaceShape], messages: u64) -> Self {
         let numbered = random.random_bool(0.3);
         Self {
@@ -65,7 +68,8 @@ impl ProducerPlan {
             conflicts: random.random_range(0..50),
             numbered,
             keys: if random.random_bool(0.6) {
-                // Some messages each: whenever the hold of a key ends, all of them get new sequences.
+                // Aim for only 3 to 14 messages per key, because all parked messages of a key get new sequences
+                // whenever its hold ends.
                 let of_each = random.random_range(3..15) * interfaces.len().max(1) as u64;
                 u32::try_from(messages / of_each).unwrap_or(u32::MAX).max(1)
             } else {
@@ -78,7 +82,7 @@ impl ProducerPlan {
     }
 }
 
-/// An interface, from this producer's point of view.
+/// What a producer actor has sent to one interface: the count, and the most recent messages.
 struct InterfaceProgress {
     shape: InterfaceShape,
     sent: u64,
@@ -102,10 +106,10 @@ struct Run<'a> {
     answers: JoinSet<()>,
 }
 
-/// Sends the plan's messages, or as many as it can until `stop`, and waits for their answers.
+/// Sends the plan's messages, until all are sent or `stop` is cancelled, and then waits for the responses.
 ///
 /// # Errors
-/// The client library rejects the plan.
+/// The client library rejects the plan's settings.
 pub async fn produce(
     cluster: Cluster,
     event_log: EventLog,
@@ -149,7 +153,7 @@ pub async fn produce(
 }
 
 impl Run<'_> {
-    /// Sends one message, and the repeats and conflicts that the plan's odds ask for.
+    /// Sends one new message to interface `index`, possibly followed by a duplicate and a conflicting message.
     async fn message(&mut self, index: usize) {
         let plan = self.plan;
         let script = Script::draw(&mut self.random, &self.interfaces[index].shape, &plan.odds);
@@ -189,8 +193,8 @@ impl Run<'_> {
         }
     }
 
-    /// Chooses a message sent before. If they are numbered it is the last, the only one whose number still refers to
-    /// it.
+    /// Picks a recently sent message. With producer sequences it must be the latest message, because the cluster
+    /// remembers the message id only for a producer's last number.
     fn any_known(&mut self, index: usize) -> Known {
         let recent = &self.interfaces[index].recent;
         let index = if self.plan.numbered {

@@ -1,5 +1,5 @@
-//! The questions that people ask, put to the cluster at the end of a run: what became of messages, where all of them are,
-//! and what operators did.
+//! Queries that run at the end of a run and are recorded for the checks: the watch events, each interface's account of
+//! its sequences, and the audit trail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::history::{Account, AuditTrail, EventBody, WatchEvent};
 use crate::name::Name;
 use crate::recorder::EventLog;
 
-/// Time limit for a watch that tells everything again.
+/// Timeout for replaying all watch events from the beginning.
 const REPORTED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Watches these interfaces from the beginning, until it has received `outcomes` final outcomes, and records
-/// everything. What it did not receive in time is missing in the history. Returns the cursor of the last event.
+/// Watches these interfaces from the beginning until `outcomes` deliveries and skips have been reported, and records
+/// all events. After a timeout, records only the events received so far. Returns the cursor of the last event.
 pub(super) async fn watch_again(
     cluster: &Cluster,
     event_log: &EventLog,
@@ -49,7 +49,7 @@ pub(super) async fn watch_again(
     Ok(last)
 }
 
-/// Reads what an interface accounts for, and records it.
+/// Reads and records an interface's account: how many sequences ended in each way at each destination.
 pub(super) async fn read_account(
     admin: &Admin,
     event_log: &EventLog,
@@ -85,7 +85,7 @@ pub(super) async fn read_account(
     Ok(())
 }
 
-/// Reads what operators did, and records it.
+/// Reads and records the whole audit trail.
 pub(super) async fn read_audit(admin: &Admin, event_log: &EventLog) -> Result<(), CallError> {
     let mut trail = AuditTrail::default();
     loop {

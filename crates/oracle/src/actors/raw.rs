@@ -1,4 +1,4 @@
-//! The bare protocol, for rogues: streams to the leader, without any of the client library's precautions.
+//! Raw gRPC access for the rogue actors: opens streams to the leader, without the safeguards of the client library.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,14 +12,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Time limit for opening a stream.
+/// Timeout for opening a stream.
 const OPEN_MAX: Duration = Duration::from_secs(2);
 /// Pause before another node is tried.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Most frames waiting to be written.
+/// Capacity of a stream's queue of outgoing frames.
 const FRAMES_MAX: usize = 16;
 
-/// Addresses of the cluster, and the way to connect to them.
+/// A minimal gRPC client for a cluster: the nodes' addresses, a connector, and the last known leader.
 #[derive(Clone)]
 pub struct Raw {
     shared: Arc<Shared>,
@@ -33,7 +33,7 @@ struct Shared {
     cursor: AtomicUsize,
 }
 
-/// A stream in both directions.
+/// Both halves of a bidirectional gRPC stream, with requests of type `Q` and responses of type `R`.
 pub(super) struct Frames<Q, R> {
     pub(super) requests: mpsc::Sender<Q>,
     pub(super) responses: Streaming<R>,
@@ -62,7 +62,7 @@ impl Raw {
         }
     }
 
-    /// Sends this token with every call.
+    /// Sets the bearer token that is sent with every call.
     #[must_use]
     pub fn token(self, token: Option<Secret>) -> Self {
         Self { token, ..self }
@@ -72,18 +72,19 @@ impl Raw {
         &self.shared.addresses
     }
 
-    /// Opens a new channel to one of its [addresses](Self::addresses).
+    /// Opens a new channel to one of the nodes' [addresses](Self::addresses).
     pub(super) fn channel(&self, address: &str) -> Channel {
         let channel = self.shared.connector.channel(address);
         channel.expect("the nodes' addresses are valid")
     }
 
-    /// Adds its token to a message.
+    /// Wraps a message in a request that carries this client's token.
     pub(super) fn request<T>(&self, message: T) -> Request<T> {
         request_with(self.token.as_ref(), message)
     }
 
-    /// Opens a stream to the leader with its first frame, and retries until that succeeds.
+    /// Opens a stream to the leader, with `first` as the first frame if given. Retries, following leader hints, until a
+    /// node accepts the stream.
     pub(super) async fn open<Q, R, F>(
         &self,
         first: Option<Q>,
@@ -97,7 +98,7 @@ impl Raw {
             let address = self.next_address();
             let (requests, frames) = mpsc::channel(FRAMES_MAX);
             if let Some(first) = first.clone() {
-                // The channel has capacity, and its other end is here.
+                // This cannot fail: the channel is empty, and its receiver is still in scope.
                 let _ = requests.try_send(first);
             }
             let Ok(channel) = self.shared.connector.channel(&address) else {
@@ -121,7 +122,8 @@ impl Raw {
         }
     }
 
-    /// Takes the leader's address, if it is known: it is forgotten until it has answered again.
+    /// Returns the address to try next: the last known leader, or else the next node round-robin. Clears the cached
+    /// leader, which is set again only by a response.
     fn next_address(&self) -> String {
         let shared = &self.shared;
         self.leader().take().unwrap_or_else(|| {
@@ -131,13 +133,13 @@ impl Raw {
     }
 
     fn leader(&self) -> std::sync::MutexGuard<'_, Option<String>> {
-        // A panic can't leave it half changed: the single value is replaced as a whole.
+        // Poisoning is harmless: the value is replaced as a whole, so a panic can't leave it inconsistent.
         let leader = self.shared.leader.lock();
         leader.unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Makes a request with this token, if there is one.
+/// Wraps a message in a request, with `token` as the bearer token if given.
 pub(super) fn request_with<T>(token: Option<&Secret>, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(token) = token {

@@ -1,4 +1,4 @@
-//! Work over the bare protocol: the parts shared by workers that do not use the client library.
+//! Helpers for worker actors: opening a raw gRPC work stream, and recording assignments in the history.
 
 use bytes::Bytes;
 use ordo_client::proto::work_service_client::WorkServiceClient;
@@ -13,7 +13,7 @@ use crate::history::{EventBody, Traits};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// First frame of a worker that is new to the cluster.
+/// Builds the first frame of a work stream, with a new random worker id.
 pub(super) fn hello(
     random: &mut StdRng,
     event_log: &EventLog,
@@ -38,7 +38,7 @@ pub(super) fn hello(
     }
 }
 
-/// Opens a stream to the leader with its first frame.
+/// Opens a work stream to the leader, with `hello` as the first frame.
 pub(super) async fn open(raw: &Raw, hello: WorkRequest) -> Frames<WorkRequest, WorkResponse> {
     let opened = raw.open(Some(hello), |channel, frames| async move {
         WorkServiceClient::new(channel).work(frames).await
@@ -46,7 +46,7 @@ pub(super) async fn open(raw: &Raw, hello: WorkRequest) -> Frames<WorkRequest, W
     opened.await
 }
 
-/// Records an assignment.
+/// Records an assignment in the history, together with the message's origin, key and defer state.
 pub(super) fn note(event_log: &EventLog, assignment: &WorkAssignment) {
     event_log.record(EventBody::Assigned {
         interface: Name::from(assignment.interface.as_str()),
@@ -74,7 +74,7 @@ pub(super) fn note(event_log: &EventLog, assignment: &WorkAssignment) {
     );
 }
 
-/// Records that a worker is about to give a message another key, if it is.
+/// Records that the worker is about to change the message's key, if `work` is a completion that sets a key.
 pub(super) fn give_key(event_log: &EventLog, interface: &Name, sequence: u64, work: &Work) {
     if let Work::Complete { key, .. } = work
         && !key.is_empty()
@@ -87,7 +87,7 @@ pub(super) fn give_key(event_log: &EventLog, interface: &Name, sequence: u64, wo
     }
 }
 
-/// Records what a worker got back of a message that was deferred before.
+/// Records the defer state that an assignment carried. Does nothing if the message was never deferred.
 pub(super) fn resume(
     event_log: &EventLog,
     interface: &Name,

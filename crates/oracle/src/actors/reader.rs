@@ -1,4 +1,4 @@
-//! A reader: reads the state of interfaces, linearizably.
+//! The reader actor, which makes linearizable reads of the interfaces' state.
 
 use std::time::Duration;
 
@@ -12,21 +12,21 @@ use crate::history::{EventBody, InterfaceStatus};
 use crate::name::Name;
 use crate::recorder::EventLog;
 
-/// Behaviour of a reader.
+/// Parameters of a reader actor.
 #[derive(Clone, Debug)]
 pub struct ReaderPlan {
-    /// Seed for all its random choices.
+    /// Seed for the reader's random choices.
     pub seed: u64,
     /// Interfaces to read.
     pub interfaces: Vec<Name>,
     /// Mean pause between two reads.
     pub pace: Duration,
-    /// Time limit for a read.
+    /// Timeout for each read.
     pub timeout: Duration,
 }
 
 impl ReaderPlan {
-    /// Draws a plan for these interfaces.
+    /// Generates a random plan for these interfaces.
     pub fn draw(random: &mut StdRng, interfaces: &[Name]) -> Self {
         Self {
             seed: random.random(),
@@ -37,7 +37,7 @@ impl ReaderPlan {
     }
 }
 
-/// Reads until `stop`.
+/// Reads the state of random interfaces and records the results, until `stop` is cancelled.
 pub async fn read(
     cluster: Cluster,
     event_log: EventLog,
@@ -62,7 +62,7 @@ pub async fn read(
             () = stop.cancelled() => return,
             answer = admin.get_interface(interface) => answer,
         };
-        // A failed read shows nothing.
+        // A failed read carries no information, so no response is recorded.
         if let Ok(answer) = answer {
             let status = InterfaceStatus::of(&answer);
             event_log.record(EventBody::Read { call, status });

@@ -1,5 +1,5 @@
-//! A consumer that acknowledges too far, under old epochs and twice, rejects deliveries that it must not reject, and
-//! falls silent. It records deliveries as they arrive on the wire.
+//! A rogue consumer on raw gRPC. It acknowledges unsent sequences, uses wrong epochs, repeats acknowledgments, asks to
+//! retry acknowledged messages, and stops sending heartbeats. Every delivery that arrives on the wire is recorded.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,37 +22,38 @@ use crate::history::{AnswerKind, Content, EventBody, Traits, Verdict};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// Far beyond any existing sequence.
+/// An offset that puts a sequence or an epoch far beyond any that exists.
 const FAR: u64 = 1_000_000;
 const HEARTBEAT: Duration = Duration::from_secs(2);
-/// Number of the only subscription on its stream.
+/// The subscription number. The stream carries only this one subscription.
 const NUMBER: u32 = 1;
 
-/// Behaviour of a rogue consumer.
+/// Parameters of a rogue consumer, which sends invalid answers on purpose.
 #[derive(Clone, Debug)]
 pub struct RogueConsumerPlan {
-    /// Seed for all its random choices.
+    /// Seed for the consumer's random choices.
     pub seed: u64,
-    /// The interface it subscribes to.
+    /// The interface to subscribe to.
     pub interface: Name,
-    /// Destination it subscribes to.
+    /// The destination to subscribe to.
     pub destination: Name,
-    /// Most deliveries unacknowledged at once.
+    /// Maximum number of unacknowledged deliveries.
     pub credits: u32,
     /// Mean pause before the deliveries of a frame are acknowledged.
     pub pace: Duration,
-    /// Percentage of frames after which it does something wrong.
+    /// Percentage of delivery frames to which the consumer adds an invalid answer.
     pub wrong_percent: u8,
-    /// Frames in a thousand after which it falls silent.
+    /// Probability, in thousandths, that the consumer sends nothing for `silence` after a delivery frame.
     pub silent: u16,
-    /// Length of the silence: longer than a grant lasts without a heartbeat.
+    /// Duration of a silence. Longer than a grant survives without a heartbeat.
     pub silence: Duration,
-    /// Makes it come and go; most of the time it should be gone, so that others get the grant.
+    /// When the consumer disconnects and reconnects. It should be disconnected most of the time, so that other
+    /// consumers get the grant.
     pub lives: Lives,
 }
 
 impl RogueConsumerPlan {
-    /// Draws a plan for this destination.
+    /// Generates a random plan for this destination.
     pub fn draw(random: &mut StdRng, interface: Name, destination: Name) -> Self {
         let mut lives = Lives::draw(random);
         lives.pause += Duration::from_secs(2);
@@ -70,11 +71,12 @@ impl RogueConsumerPlan {
     }
 }
 
-/// An answer whose result is still to come.
+/// An answer that was sent, and whose result has not arrived yet.
 enum Pending {
-    /// An acknowledgement of received deliveries, by its call.
+    /// A valid acknowledgment, with its call number in the history.
     Ack(u64),
-    /// An answer that must be refused, by the guarantee that demands it and a description.
+    /// An invalid answer that the cluster must refuse, with the number of the guarantee at stake and the text of the
+    /// violation if it is accepted.
     Wrong(u8, String),
 }
 
@@ -83,12 +85,12 @@ struct Life<'a> {
     event_log: &'a EventLog,
     random: &'a mut StdRng,
     epoch: u64,
-    /// Last sequence received under the epoch, or the checkpoint.
+    /// The last sequence received in the current epoch, or the grant's checkpoint before the first delivery.
     last: u64,
     pending: VecDeque<Pending>,
 }
 
-/// Misbehaves until `stop`.
+/// Runs a rogue consumer until `stop` is cancelled.
 pub async fn rogue_consume(
     raw: Raw,
     event_log: EventLog,
@@ -98,7 +100,7 @@ pub async fn rogue_consume(
     let mut random = StdRng::seed_from_u64(plan.seed);
     let mut consumer_id: [u8; 16] = random.random();
     while !stop.is_cancelled() {
-        // Sometimes it comes back as the same consumer.
+        // Reconnect with a new consumer id half of the time, and otherwise with the same id.
         if random.random_bool(0.5) {
             consumer_id = random.random();
         }
@@ -148,7 +150,7 @@ pub async fn rogue_consume(
 }
 
 impl Life<'_> {
-    /// Serves the stream until it or the subscription ends.
+    /// Receives deliveries, and sends answers and heartbeats, until the stream or the subscription ends.
     async fn live(&mut self, mut frames: Frames<DeliverRequest, DeliverResponse>) {
         let mut heartbeat_at = Instant::now() + HEARTBEAT;
         loop {
@@ -175,7 +177,7 @@ impl Life<'_> {
         }
     }
 
-    /// Handles a frame and returns the answers to it; `None` once the subscription is over.
+    /// Handles a frame from the node, and returns the answers to send. Returns `None` if the subscription has ended.
     async fn take(&mut self, response: DeliverResponse) -> Option<Vec<proto::Answer>> {
         for result in &response.results {
             self.judge(result);
@@ -257,7 +259,8 @@ impl Life<'_> {
         }
     }
 
-    /// Acknowledges a sequence that was acknowledged long before: this is recorded, and moves nothing.
+    /// Sometimes builds an acknowledgment of a sequence that was already acknowledged. The cluster accepts such an
+    /// answer without moving the checkpoint.
     fn late_ack(&mut self) -> Option<proto::Answer> {
         let sequence = self.last.checked_sub(self.random.random_range(1..10))?;
         let is_of_epoch = self.epoch > 0 && sequence > 0 && self.random.random_bool(0.5);
@@ -269,7 +272,7 @@ impl Life<'_> {
         Some(answer)
     }
 
-    /// Builds an acknowledgement under its own epoch, and records it before it is sent.
+    /// Builds an acknowledgment under the current epoch, and records it in the history before it is sent.
     fn ack(&self, sequence: u64) -> (proto::Answer, Pending) {
         let call = self.event_log.next_call();
         self.event_log.record(EventBody::Answer {
@@ -283,7 +286,7 @@ impl Life<'_> {
         (ack(self.epoch, sequence), Pending::Ack(call))
     }
 
-    /// Acknowledges the received deliveries, perhaps with something wrong before or after that.
+    /// Returns an acknowledgment of all received deliveries, sometimes preceded or followed by an invalid answer.
     fn answers(&mut self) -> Vec<proto::Answer> {
         let epoch = self.epoch;
         let last = self.last;
@@ -306,7 +309,8 @@ impl Life<'_> {
                     (0, ack(epoch - 1, last), wrong(6, text))
                 }
                 2 => {
-                    // The next epoch may be its own by now, since an operator's action begins one.
+                    // Use a far higher epoch. `epoch + 1` might be valid for this consumer by now, because an
+                    // operator's action starts a new epoch.
                     let text = format!(
                         "an ack under epoch {} was recorded, and the grant's is {epoch}",
                         epoch + FAR
@@ -325,7 +329,8 @@ impl Life<'_> {
         answers
     }
 
-    /// Checks the next result.
+    /// Matches a result with the oldest answer in flight. Records the result of a valid answer, or a violation if an
+    /// invalid answer was accepted.
     fn judge(&mut self, result: &AnswerResult) {
         let verdict = verdict(result.reason, &result.text);
         let recorded = verdict == Verdict::Recorded;

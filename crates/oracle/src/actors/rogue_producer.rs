@@ -1,5 +1,5 @@
-//! A producer on the bare protocol: it cuts its streams halfway, replays, repeats answered messages, and sometimes
-//! ignores refusals.
+//! A rogue producer on raw gRPC, which drops streams with messages in flight, replays those messages, repeats answered
+//! messages, and sometimes ignores refusals.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,40 +22,41 @@ use crate::history::{EventBody, InterfaceShape, SendResult};
 use crate::name::Digest;
 use crate::recorder::EventLog;
 
-/// Time that a stream may leave messages unanswered.
+/// If messages stay unanswered for this long, the producer drops the stream and reconnects.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Time spent waiting for results before more is sent.
+/// How long the producer waits for results before it sends the next frame.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// Behaviour of a rogue producer.
+/// Parameters of a rogue producer, which drops streams and ignores refusals on purpose.
 #[derive(Clone, Debug)]
 pub struct RogueProducerPlan {
-    /// Seed for all its random choices.
+    /// Seed for the producer's random choices.
     pub seed: u64,
-    /// The interfaces it sends to.
+    /// The interfaces to send to.
     pub interfaces: Vec<InterfaceShape>,
-    /// Number of messages sent in all, not counting repeats.
+    /// Total number of messages to send, not counting repeats.
     pub messages: u64,
     /// Mean pause between two frames.
     pub pace: Duration,
-    /// Most messages in a frame.
+    /// Maximum number of new messages in a frame.
     pub frame_max: usize,
-    /// Most messages unanswered at once.
+    /// No new frame is sent while this many messages are unanswered.
     pub unanswered_max: usize,
-    /// Longest payload, in bytes.
+    /// Maximum payload size, in bytes.
     pub payload_bytes_max: usize,
-    /// Odds of the scripts in the payloads.
+    /// Probabilities of the instructions that payloads carry for workers and consumers.
     pub odds: ScriptOdds,
-    /// Percentage of frames after which it cuts the stream.
+    /// Percentage of frames after which the producer drops the stream.
     pub cut_percent: u8,
-    /// Percentage of frames that repeat an answered message.
+    /// Percentage of frames that include a duplicate of an already answered message.
     pub repeat_percent: u8,
-    /// Percentage of frames that name the latest refusal.
+    /// Percentage of frames that confirm the latest transient refusal (`after_refusal`), as the protocol requires
+    /// before the interface accepts messages again.
     pub heed_percent: u8,
 }
 
 impl RogueProducerPlan {
-    /// Draws a plan for these interfaces.
+    /// Generates a random plan that sends `messages` messages to these interfaces.
     pub fn draw(random: &mut StdRng, interfaces: &[InterfaceShape], messages: u64) -> Self {
         Self {
             seed: random.random(),
@@ -73,14 +74,15 @@ impl RogueProducerPlan {
     }
 }
 
-/// A message without an answer.
+/// A message that the rogue producer has sent, kept so that it can be replayed or repeated.
 #[derive(Clone)]
 struct Unanswered {
     call: u64,
     interface: usize,
     message_id: Uuid,
     payload: Bytes,
-    /// It was sent on an earlier stream, too: whatever the answer is now, it may have been accepted then.
+    /// True if the message was also sent on an earlier stream. A refusal then proves nothing, because the earlier send
+    /// may have been accepted.
     sent_before: bool,
 }
 
@@ -89,21 +91,21 @@ struct Run<'a> {
     event_log: &'a EventLog,
     random: StdRng,
     orders: Vec<u64>,
-    /// Number of messages begun.
+    /// Number of distinct messages created so far.
     begun: u64,
     unanswered: VecDeque<Unanswered>,
-    /// Latest transient refusal on this stream, by interface.
+    /// For each interface, the number of the latest transient refusal on the current stream; 0 for none.
     refusals: Vec<u64>,
     answered: Option<Unanswered>,
 }
 
-/// Reason for leaving a stream.
+/// Why the rogue producer stopped using a stream: all messages are answered, or the stream broke or was dropped.
 enum End {
     Done,
     Cut,
 }
 
-/// Sends the plan's messages, or as many as it can until `stop`.
+/// Runs a rogue producer until all of the plan's messages are answered or `stop` is cancelled.
 pub async fn rogue_produce(
     raw: Raw,
     event_log: EventLog,
@@ -142,7 +144,7 @@ pub async fn rogue_produce(
 }
 
 impl Run<'_> {
-    /// Serves one stream: sends everything unanswered again, in order, and then new messages.
+    /// Runs one ingest stream: replays the unanswered messages in order, and then sends new messages.
     async fn stream(
         &mut self,
         mut frames: Frames<IngestRequest, IngestResponse>,
@@ -185,7 +187,8 @@ impl Run<'_> {
         }
     }
 
-    /// Draws and records the messages of the next frame; sometimes it includes one that was answered.
+    /// Generates the messages of the next frame, and records them in the history. Sometimes adds a duplicate of the
+    /// last answered message.
     fn fresh(&mut self) -> Vec<Unanswered> {
         let left = (self.plan.messages - self.begun).min(self.plan.frame_max as u64);
         if left == 0 {
@@ -260,7 +263,7 @@ impl Run<'_> {
         }
     }
 
-    /// Handles the answer to the first unanswered message.
+    /// Records a result, which belongs to the oldest unanswered message.
     fn take(&mut self, result: IngestResult) {
         let Some(message) = self.unanswered.pop_front() else {
             return;

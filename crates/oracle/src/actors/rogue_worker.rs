@@ -1,4 +1,5 @@
-//! A worker that reports twice, late, for the wrong turn, and for messages it was never given.
+//! A rogue worker on raw gRPC, which reports twice, late, with the wrong turn, and for messages that were never
+//! assigned to it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,34 +22,34 @@ use crate::history::{EventBody, Verdict};
 use crate::name::Name;
 use crate::recorder::EventLog;
 
-/// Far beyond any existing sequence or turn.
+/// A number far beyond any existing sequence or turn.
 const FAR: u32 = 1_000_000;
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
-/// Behaviour of a rogue worker.
+/// Parameters of a rogue worker, which sends invalid reports on purpose.
 #[derive(Clone, Debug)]
 pub struct RogueWorkerPlan {
-    /// Seed for all its random choices.
+    /// Seed for the worker's random choices.
     pub seed: u64,
-    /// The stages it subscribes to.
+    /// The stages to subscribe to.
     pub stages: Vec<Name>,
-    /// Prefix of the interfaces it serves.
+    /// Name prefix of the interfaces to work on.
     pub interface_prefix: String,
-    /// Most assignments at once.
+    /// Maximum number of concurrent assignments.
     pub credits: u32,
-    /// Percentage of assignments that it handles wrongly.
+    /// Percentage of assignments on which the worker misbehaves.
     pub wrong_percent: u8,
-    /// Delay of a late report: longer than the lease.
+    /// Delay of a late report. Longer than the lease.
     pub late: Duration,
-    /// Percentage of reads before which it first waits for `late`. On a connection that takes little, the remaining
-    /// assignments wait at the node, and their leases may be over when they arrive.
+    /// Percentage of stream reads that are delayed by `late`. If the connection buffers little, further assignments
+    /// queue at the node meanwhile, and their leases may expire before they arrive.
     pub reads_late_percent: u8,
-    /// Makes it come and go.
+    /// When the worker disconnects and reconnects.
     pub lives: Lives,
 }
 
 impl RogueWorkerPlan {
-    /// Draws a plan for these stages, whose lease is `lease`.
+    /// Generates a random plan for these stages. `lease` is the stages' lease duration.
     pub fn draw(random: &mut StdRng, stages: &[Name], lease: Duration) -> Self {
         Self {
             seed: random.random(),
@@ -62,14 +63,15 @@ impl RogueWorkerPlan {
         }
     }
 
-    /// Draws a plan for a worker that does nothing wrong, but takes many assignments and reads them late.
+    /// Generates a random plan for a worker that reports correctly, but has many credits and is slow to read its
+    /// stream.
     pub fn draw_slow_reader(random: &mut StdRng, stages: &[Name], lease: Duration) -> Self {
         Self {
             credits: 32,
             wrong_percent: 0,
             reads_late_percent: random.random_range(10..50),
             late: lease.mul_f64(random.random_range(1.1..2.0)),
-            // Long enough for it to read them eventually.
+            // Stay connected long enough to read the delayed assignments.
             lives: Lives {
                 min: lease * 5,
                 max: lease * 10,
@@ -80,7 +82,7 @@ impl RogueWorkerPlan {
     }
 }
 
-/// A report that will be sent.
+/// A report that the rogue worker has decided to send.
 #[derive(Clone)]
 struct Planned {
     interface: Name,
@@ -88,10 +90,10 @@ struct Planned {
     sequence: u64,
     stage: Name,
     turn: u32,
-    /// Generation of the stage, as the assignment had it.
+    /// The `stage_generation` of the assignment, which an `unavailable` report echoes.
     generation: u32,
     work: Work,
-    /// It names something that can't exist.
+    /// True if the report names a turn or sequence that can't exist, so the cluster must refuse it.
     impossible: bool,
 }
 
@@ -99,12 +101,12 @@ struct Life<'a> {
     plan: &'a RogueWorkerPlan,
     event_log: &'a EventLog,
     random: &'a mut StdRng,
-    /// Calls whose results are still to come, in order.
+    /// The reports that await a result, oldest first, each with its call number in the history.
     pending: VecDeque<(u64, Planned)>,
     late: VecDeque<(Instant, Planned)>,
 }
 
-/// Misbehaves until `stop`.
+/// Runs a rogue worker until `stop` is cancelled.
 pub async fn rogue_work(
     raw: Raw,
     event_log: EventLog,
@@ -135,7 +137,7 @@ pub async fn rogue_work(
 }
 
 impl Life<'_> {
-    /// Serves the stream until it ends.
+    /// Receives assignments, and sends reports and heartbeats, until the stream ends.
     async fn live(&mut self, mut frames: Frames<WorkRequest, WorkResponse>) {
         let mut heartbeat_at = Instant::now() + HEARTBEAT;
         loop {
@@ -175,7 +177,7 @@ impl Life<'_> {
         }
     }
 
-    /// Chooses the reports to send for an assignment now.
+    /// Records an assignment, and returns the reports to send for it immediately. Delayed reports are queued in `late`.
     fn plan_reports(&mut self, assignment: WorkAssignment) -> Vec<Planned> {
         raw_work::note(self.event_log, &assignment);
         let interface = Name::from(assignment.interface);
@@ -200,7 +202,7 @@ impl Life<'_> {
         }
         let mut wrong = right.clone();
         match self.random.random_range(0..8) {
-            // Reports twice.
+            // Send the correct report twice.
             0 => {}
             1 => {
                 let at = Instant::now() + self.plan.late;
@@ -220,13 +222,13 @@ impl Life<'_> {
                 wrong.impossible = true;
             }
             5 => {
-                // This may be another worker's assignment.
+                // Report on a nearby sequence, which may be assigned to another worker.
                 wrong.sequence = (wrong.sequence + self.random.random_range(0..20))
                     .saturating_sub(10)
                     .max(1);
                 wrong.turn = self.random.random_range(1..3);
             }
-            // Nothing is unavailable, and it says so long after others may have found the same.
+            // Falsely report an outage, after a delay in which other workers may have reported one already.
             6 => {
                 let after = Duration::ZERO;
                 wrong.work = Work::Unavailable { after };
@@ -235,7 +237,7 @@ impl Life<'_> {
                 self.late.push_back((at, wrong));
                 return Vec::new();
             }
-            // Never reports.
+            // Never report, so that the lease expires.
             _ => return Vec::new(),
         }
         if self.random.random_bool(0.5) {
@@ -245,7 +247,7 @@ impl Life<'_> {
         }
     }
 
-    /// Builds the reports to send, and records them first.
+    /// Records the planned reports in the history, and converts them to protocol messages.
     fn reports(&mut self, planned: Vec<Planned>) -> Vec<WorkReport> {
         let mut reports = Vec::new();
         for planned in planned {
@@ -274,7 +276,7 @@ impl Life<'_> {
         reports
     }
 
-    /// Checks the next result.
+    /// Records the verdict on the oldest report in flight, and a violation if an impossible report was accepted.
     fn judge(&mut self, verdict: Verdict) {
         let Some((call, planned)) = self.pending.pop_front() else {
             return;

@@ -1,11 +1,13 @@
-//! Makes the result of a stage differ between its runs, and finds messages that mix the results of two runs.
+//! Detects delivered messages that mix the results of different runs of a stage, which chained stages must never cause.
 //!
-//! A completion sets a header that names the sequence, the runs whose results the stage saw, and its own run:
-//! `run-enrich: 17/a1/b2/`. In a delivered message, each of these values must continue the shorter ones.
+//! Each completion sets a header, its *mark*, that lists the sequence, the ids of the earlier runs whose results the
+//! stage saw, and the id of its own run: `run-enrich: 17/a1/b2/`. In a delivered message, each mark must be a prefix of
+//! every longer mark.
 
 const PREFIX: &str = "run-";
 
-/// The marks that stages left on a sequence, shortest first. Those of a message that it was made from do not count.
+/// Returns the run marks (the values of the `run-` headers) for this sequence, shortest first. Ignores marks that a
+/// copy inherited from an earlier sequence.
 pub(super) fn marks<'a>(
     sequence: u64,
     headers: impl Iterator<Item = (&'a str, &'a str)>,
@@ -17,7 +19,8 @@ pub(super) fn marks<'a>(
     marks
 }
 
-/// The header of a run that saw these marks.
+/// Builds the mark header, as (name, value), for run `run` of `stage`. The value extends the longest of the marks in
+/// `seen`.
 pub(super) fn header(sequence: u64, stage: &str, seen: &[&str], run: u64) -> (String, String) {
     let value = match seen.last() {
         Some(before) => format!("{before}{run:x}/"),
@@ -26,7 +29,8 @@ pub(super) fn header(sequence: u64, stage: &str, seen: &[&str], run: u64) -> (St
     (format!("{PREFIX}{stage}"), value)
 }
 
-/// Returns true if each stage ran on the recorded results of those before it.
+/// Returns true if each mark is a prefix of the next, which means that every stage ran on the committed results of the
+/// earlier stages.
 pub(super) fn are_of_one_run(marks: &[&str]) -> bool {
     marks.windows(2).all(|pair| pair[1].starts_with(pair[0]))
 }

@@ -1,6 +1,9 @@
-//! Instructions for workers and consumers inside the payload, so that outcomes are planned and predictable.
+//! Scripts: instructions for worker and consumer actors that are embedded in a payload, which makes each message's
+//! outcome predictable.
 //!
-//! A payload is one line of ASCII, a `|`, and padding: `check=r2,reject;enrich=slow,replace;@ward=r1|xxxx`.
+//! A payload is one line of ASCII, a `|`, and padding: `check=r2,reject;enrich=slow,replace;@ward=r1|xxxx`. Here the
+//! stage `check` retries twice and then rejects, `enrich` is slow and replaces the payload, and the destination `ward`
+//! retries once.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,84 +17,85 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::history::{InterfaceShape, ReportKind};
 use crate::name::{Digest, Name};
 
-/// Shortest time for which a message is deferred, and the milliseconds by which it may be longer.
+/// Minimum delay of a deferral. Up to `DEFER_MS` milliseconds are added, depending on the payload.
 const DEFER_MIN: Duration = Duration::from_millis(50);
 const DEFER_MS: u64 = 800;
 
-/// Instructions for one message.
+/// The instructions, embedded in a payload, that tell worker and consumer actors how to handle the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Script {
-    /// Instructions by stage; a stage without any completes at once.
+    /// Instructions for workers, keyed by stage name. A stage without an entry completes the message at once.
     pub stages: BTreeMap<Name, AtStage>,
-    /// Instructions by destination; a destination without any acknowledges at once.
+    /// Instructions for consumers, keyed by destination name. A destination without an entry acknowledges the message
+    /// at once.
     pub destinations: BTreeMap<Name, AtDestination>,
 }
 
-/// Instructions for a worker.
+/// How a worker actor is to handle a message in one stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AtStage {
-    /// Number of retries that it reports first.
+    /// Number of attempts that fail with `retry` before the worker does anything else.
     pub retries: u32,
-    /// Number of times that it defers the message then.
+    /// Number of times that the worker defers the message, after the retries.
     pub deferrals: u32,
-    /// Number of the key that it gives the message when it completes the stage.
+    /// If set, the completion changes the message's key to the key with this number.
     pub key: Option<u32>,
-    /// Takes as long as the worker's plan defines for slow work, which may be longer than the lease.
+    /// True if the work takes the worker plan's `slow` time, which may exceed the lease.
     pub slow: bool,
-    /// Its final report.
+    /// What the worker reports after the retries and deferrals.
     pub end: End,
 }
 
-/// Final report of a stage.
+/// The report with which a worker actor ends a stage, after any retries and deferrals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum End {
     /// Complete the message unchanged.
     #[default]
     Complete,
-    /// Complete it with another payload.
+    /// Complete the message with a new payload.
     Replace,
-    /// Complete it for this destination only.
+    /// Complete the message, and route it to this destination only.
     Only(Name),
-    /// Reject it.
+    /// Reject the message.
     Reject,
-    /// Filter it.
+    /// Filter the message.
     Filter,
 }
 
-/// Result of a worker's work.
+/// The outcome that a worker actor reports for an assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// The stage is done.
+    /// The stage succeeded.
     Complete {
-        /// Replacement of the payload.
+        /// The new payload; `None` if the payload is unchanged.
         payload: Option<Bytes>,
-        /// Destinations named for the message.
+        /// The destinations to which the message is routed; empty to leave the routing unchanged.
         destinations: Vec<Name>,
-        /// Its new key; empty for the one that it has.
+        /// The message's new key; empty to leave the key unchanged.
         key: Bytes,
     },
-    /// To be tried again.
+    /// The attempt failed, and the stage is to be retried.
     Retry,
-    /// Rejected permanently.
+    /// The message is rejected permanently.
     Reject,
-    /// Not wanted downstream.
+    /// The message must not be delivered.
     Filter,
-    /// To be gone on with later.
+    /// The work is to be resumed later.
     Defer {
-        /// Time until then.
+        /// Delay before the message is assigned again.
         after: Duration,
-        /// What the next worker must get back.
+        /// The defer state, which the next assignment must carry.
         state: Bytes,
     },
-    /// Something outside is unavailable.
+    /// A service that the stage depends on is unavailable.
     Unavailable {
-        /// Time until it may be there again.
+        /// Delay before the stage is to be tried again.
         after: Duration,
     },
 }
 
 impl Work {
-    /// Kind of report as a history records it.
+    /// Converts the outcome to the form in which the history records it.
     #[must_use]
     pub fn kind(&self) -> ReportKind {
         match self {
@@ -114,42 +118,42 @@ impl Work {
     }
 }
 
-/// Instructions for a consumer.
+/// How a consumer actor is to handle a message at one destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AtDestination {
-    /// Number of retries that it answers first.
+    /// Number of attempts that the consumer answers with `retry` first.
     pub retries: u32,
-    /// Rejects the message in the end.
+    /// True if the consumer rejects the message after the retries, instead of acknowledging it.
     pub reject: bool,
 }
 
-/// Odds of each instruction, per thousand messages at each stage or destination.
+/// The probability of each script instruction, in thousandths, for each stage or destination of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptOdds {
-    /// One to three retries.
+    /// Probability that a worker reports `retry` one to three times.
     pub retry: u16,
-    /// One to three deferrals.
+    /// Probability that a worker defers the message one to three times.
     pub defer: u16,
-    /// Slow work.
+    /// Probability that the work is slow.
     pub slow: u16,
-    /// Another key.
+    /// Probability that a worker changes the message's key.
     pub key: u16,
-    /// Another payload.
+    /// Probability that a worker replaces the payload.
     pub replace: u16,
-    /// One destination only, if there are several.
+    /// Probability that a worker routes the message to only one of several destinations.
     pub only: u16,
-    /// A rejection by a worker.
+    /// Probability that a worker rejects the message.
     pub reject: u16,
-    /// Filtering.
+    /// Probability that a worker filters the message.
     pub filter: u16,
-    /// One to three retries of a consumer.
+    /// Probability that a consumer answers `retry` one to three times.
     pub delivery_retry: u16,
-    /// A rejection by a consumer.
+    /// Probability that a consumer rejects the message.
     pub delivery_reject: u16,
 }
 
 impl ScriptOdds {
-    /// Makes every message complete everywhere.
+    /// All probabilities are zero, so every message passes every stage and is acknowledged at once.
     pub const NONE: Self = Self {
         retry: 0,
         defer: 0,
@@ -163,7 +167,7 @@ impl ScriptOdds {
         delivery_reject: 0,
     };
 
-    /// Draws odds, some of them zero and some high.
+    /// Generates random probabilities, some of them zero and some high.
     pub fn draw(random: &mut StdRng) -> Self {
         let mut odds = |max: u16| {
             if random.random_bool(0.4) {
@@ -188,7 +192,7 @@ impl ScriptOdds {
 }
 
 impl Script {
-    /// Draws the instructions for one message of an interface.
+    /// Generates a random script for one message of an interface.
     pub fn draw(random: &mut StdRng, shape: &InterfaceShape, odds: &ScriptOdds) -> Self {
         let mut script = Self::default();
         for stage in &shape.stages {
@@ -244,20 +248,20 @@ impl Script {
         script
     }
 
-    /// Builds a payload with this script, padded to `bytes`, or longer if the script is.
+    /// Builds a payload that carries this script, padded to a length of at least `bytes`.
     #[must_use]
     pub fn payload(&self, bytes: usize, random: &mut StdRng) -> Bytes {
         let mut payload = self.line().into_bytes();
         payload.push(b'|');
-        // Makes two payloads with the same script differ, however short the padding is.
+        // The salt makes payloads with the same script differ, even without padding.
         let salt: u64 = random.random();
         payload.extend(format!("{salt:016x}").bytes());
         payload.resize(payload.len().max(bytes), b'.');
         payload.into()
     }
 
-    /// Builds the payload that replaces `payload` if the script asks for one: the same script and length with other
-    /// bytes. The result is always the same for the same payload, since a stage may run twice.
+    /// Builds the new payload for the instruction `replace`: the same script and length, but different bytes. The
+    /// result is deterministic, because a stage may run twice.
     #[must_use]
     pub fn replaced(payload: &Bytes) -> Bytes {
         let end = payload.iter().position(|byte| *byte == b'|');
@@ -268,7 +272,7 @@ impl Script {
         replaced.into()
     }
 
-    /// Parses the script in a payload; empty if there is none.
+    /// Parses the script at the start of a payload. Returns an empty script if the payload has none.
     #[must_use]
     pub fn of(payload: &[u8]) -> Self {
         let line = payload.split(|byte| *byte == b'|').next();
@@ -311,7 +315,8 @@ impl Script {
         script
     }
 
-    /// Result that a worker must report for a message in this stage, after so many failed attempts and deferrals.
+    /// Returns the outcome that the payload's script prescribes for `stage`, given the numbers of failed attempts and
+    /// deferrals so far.
     #[must_use]
     pub fn work(payload: &Bytes, stage: &Name, attempts: u32, deferrals: u32) -> Work {
         let at = Self::of(payload).stages.remove(stage).unwrap_or_default();
@@ -370,7 +375,7 @@ impl Script {
     }
 }
 
-/// The key with this number, which producers and workers give to messages.
+/// Returns the message key with this number, such as `k3`. Producers and workers draw from the same keys.
 pub(super) fn key(number: u32) -> Bytes {
     format!("k{number}").into()
 }

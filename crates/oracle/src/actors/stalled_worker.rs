@@ -1,4 +1,5 @@
-//! A worker that takes assignments and never reports: others only get them when its leases end.
+//! A worker actor that accepts assignments and never reports, so other workers get those messages only after the leases
+//! expire.
 
 use std::time::Duration;
 
@@ -15,19 +16,19 @@ use crate::recorder::EventLog;
 
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
-/// Behaviour of a stalled worker.
+/// Parameters of a worker actor that never reports.
 #[derive(Clone, Debug)]
 pub struct StalledWorkerPlan {
-    /// Seed for all its random choices.
+    /// Seed for the worker's random choices.
     pub seed: u64,
-    /// The stages it subscribes to.
+    /// The stages to subscribe to.
     pub stages: Vec<Name>,
-    /// Most assignments at once.
+    /// Maximum number of concurrent assignments.
     pub credits: u32,
 }
 
 impl StalledWorkerPlan {
-    /// Draws a plan for these stages.
+    /// Generates a random plan for these stages.
     pub fn draw(random: &mut StdRng, stages: &[Name]) -> Self {
         Self {
             seed: random.random(),
@@ -37,7 +38,7 @@ impl StalledWorkerPlan {
     }
 }
 
-/// Takes assignments until `stop`.
+/// Accepts assignments without ever reporting, until `stop` is cancelled.
 pub async fn stall(
     raw: Raw,
     event_log: EventLog,
@@ -58,7 +59,7 @@ pub async fn stall(
     }
 }
 
-/// Serves the stream until it ends.
+/// Records assignments and sends heartbeats until the stream ends.
 async fn take(mut frames: Frames<WorkRequest, WorkResponse>, event_log: &EventLog) {
     let mut heartbeats = interval(HEARTBEAT);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);

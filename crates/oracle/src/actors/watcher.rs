@@ -1,4 +1,5 @@
-//! A watcher: receives the outcomes of messages, and goes on after the last event that it has wherever it was stopped.
+//! The watcher actor, which records the events of a watch, disconnects at random times, and resumes after the last
+//! event received.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,24 +15,25 @@ use crate::history::{EventBody, WatchEvent};
 use crate::name::Name;
 use crate::recorder::EventLog;
 
-/// Cursor before everything that is kept.
+/// The watch cursor that precedes all retained events.
 pub(super) const BEGINNING: &str = "0";
-/// Pause between two looks at a bookmark.
+/// Interval at which `Bookmark::reaches` polls the bookmark.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Behaviour of a watcher.
+/// Parameters of a watcher actor.
 #[derive(Clone, Debug)]
 pub struct WatcherPlan {
-    /// Seed for all its random choices.
+    /// Seed for the watcher's random choices.
     pub seed: u64,
-    /// Beginning of the names of the interfaces that it watches.
+    /// Name prefix of the interfaces to watch.
     pub prefix: String,
-    /// Makes it leave and come back.
+    /// When the watcher disconnects and reconnects.
     pub lives: Lives,
 }
 
 impl WatcherPlan {
-    /// Draws a plan for these interfaces, and others whose names begin like all of theirs.
+    /// Generates a random plan that watches the longest common name prefix of these interfaces, which may match other
+    /// interfaces too.
     pub fn draw(random: &mut StdRng, interfaces: &[Name]) -> Self {
         Self {
             seed: random.random(),
@@ -41,17 +43,17 @@ impl WatcherPlan {
     }
 }
 
-/// A watcher's place, stored with the events that it received: it outlives the watcher. Cheap to clone; clones share
-/// the place.
+/// The point from which a watcher resumes. It is updated with every recorded event, and survives a crash of the
+/// watcher. Clones are cheap and share the same state.
 #[derive(Clone, Debug)]
 pub struct Bookmark(Arc<Mutex<Place>>);
 
-/// Two cursors behind the same event; a watch may go on after either.
+/// Two cursors that both follow the last received event. Resuming from either must give the same events.
 #[derive(Clone, Debug)]
 struct Place {
-    /// The event's own.
+    /// The cursor of the last received event.
     event: String,
-    /// The watch's: it may be behind later entries that were of no interest.
+    /// The cursor of the watch stream, which may have advanced past later log entries that had no matching event.
     watch: String,
 }
 
@@ -72,15 +74,15 @@ impl Bookmark {
     }
 
     fn place(&self) -> MutexGuard<'_, Place> {
-        // A panic can't leave it half changed: the place is replaced as a whole.
+        // Poisoning is harmless: the value is replaced as a whole, so a panic can't leave it inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Watches until `stop`, from the beginning or where the bookmark is.
+/// Runs a watcher actor, starting at `bookmark`, until `stop` is cancelled.
 ///
 /// # Errors
-/// The watch is refused for good, as if what comes next were no longer kept.
+/// The watch is refused permanently, for example because the next events are no longer retained.
 pub async fn watch(
     cluster: Cluster,
     event_log: EventLog,
@@ -108,7 +110,8 @@ pub async fn watch(
     Ok(())
 }
 
-/// Records what one watch tells, until it is refused for good.
+/// Opens one watch after the cursor `after`, records its events, and updates the bookmark. Returns only if the watch is
+/// refused permanently.
 async fn listen(
     cluster: &Cluster,
     event_log: &EventLog,
@@ -133,7 +136,7 @@ async fn listen(
     }
 }
 
-/// What the names of all these interfaces begin with. A name has no character of more than one byte.
+/// Returns the longest common prefix of the interface names. Slicing by bytes is safe because the names are ASCII.
 pub(super) fn common_prefix(interfaces: &[Name]) -> &str {
     let Some((first, others)) = interfaces.split_first() else {
         return "";

@@ -1,4 +1,4 @@
-//! A worker that follows each message's script.
+//! The worker actor, which handles each message as the script in its payload says.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,44 +14,46 @@ use crate::history::{EventBody, Traits};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
-/// Mean pause that a worker asks for in an outage.
+/// Mean delay that the worker requests in an `unavailable` report.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Behaviour of a worker.
+/// Parameters of a worker actor.
 #[derive(Clone, Debug)]
 pub struct WorkerPlan {
-    /// Seed for all its random choices.
+    /// Seed for the worker's random choices.
     pub seed: u64,
-    /// The stages it works on.
+    /// The stages to subscribe to.
     pub stages: Vec<Name>,
-    /// Prefix of the interfaces it serves.
+    /// Name prefix of the interfaces to work on.
     pub interface_prefix: String,
-    /// Most assignments at once.
+    /// Maximum number of concurrent assignments.
     pub concurrency: u32,
-    /// Mean time for one assignment.
+    /// Mean processing time of an assignment.
     pub pace: Duration,
-    /// Time for slow work, which may be longer than a lease.
+    /// Processing time of a message whose script says `slow`. May exceed the lease.
     pub slow: Duration,
-    /// Makes it extend its leases as the client library does by itself; otherwise it loses some to slow work.
+    /// True if the client library extends leases automatically. Otherwise some leases expire during slow work.
     pub extends: bool,
-    /// Makes it leave and come back.
+    /// When the worker disconnects and reconnects; `None` to stay connected.
     pub lives: Option<Lives>,
-    /// When something that it needs is unavailable.
+    /// The periods in which the worker reports `unavailable`; `None` for no outages.
     pub outages: Option<Outages>,
-    /// Time limit for its last reports to reach a leader when it leaves.
+    /// How long a clean shutdown waits for the last reports to reach a leader.
     pub drain_max: Duration,
-    /// Makes each completion set a header that differs between runs, which consumers check.
+    /// True if each completion sets a header that identifies the run of the stage. Consumers use these headers to
+    /// detect mixed results.
     pub marks_runs: bool,
 }
 
-/// When something that workers need is unavailable: for each stage at other times, and for all workers alike.
+/// A schedule of periodic outages, during which workers report `unavailable`. Each stage has its own phase, which is
+/// the same for all workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outages {
-    /// Time from the beginning of one outage to that of the next.
+    /// Time from the start of one outage to the start of the next.
     pub every: Duration,
-    /// Length of an outage.
+    /// Duration of each outage.
     pub length: Duration,
-    /// There is none later, from the start of the run on.
+    /// Time since the start of the run after which there are no more outages.
     pub until: Duration,
 }
 
@@ -64,7 +66,7 @@ impl Outages {
 }
 
 impl WorkerPlan {
-    /// Draws a plan for these stages, whose lease is `lease`.
+    /// Generates a random plan for these stages. `lease` is the stages' lease duration.
     pub fn draw(random: &mut StdRng, stages: &[Name], lease: Duration) -> Self {
         Self {
             seed: random.random(),
@@ -82,10 +84,11 @@ impl WorkerPlan {
     }
 }
 
-/// Works until `stop`, then drains. A refusal by the cluster only ends one life.
+/// Runs a worker actor until `stop` is cancelled, and then drains it. If the cluster refuses the worker, the actor
+/// reconnects.
 ///
 /// # Errors
-/// The client library rejects the plan.
+/// The client library rejects the plan's settings.
 pub async fn work(
     cluster: Cluster,
     event_log: EventLog,
@@ -130,7 +133,7 @@ pub async fn work(
             }
         };
         if !ended {
-            // Messages that could not be reported will be worked on again, which does not concern this actor.
+            // Ignore a failed drain: the cluster reassigns the messages that were not reported.
             let _ = worker.drain().await;
         }
         let pause = plan
@@ -158,7 +161,8 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     let traits = Traits::of(sequence, assignment.origin(), 0, assignment.key());
     let headers = assignment.headers().iter();
     let marks = runs::marks(sequence, headers.map(|it| (&*it.name, &*it.value)));
-    // The worker of the stage before has told the traits, and in a chain the key may be one that is never recorded.
+    // Record the origin and key only if no earlier stage has marked the message. Otherwise that stage's worker has
+    // recorded them, and in a chain this assignment's key may never be committed.
     if marks.is_empty() {
         event_log.tell(&interface, sequence, traits);
     }
@@ -179,7 +183,8 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     if !time.is_zero() {
         tokio::time::sleep(time).await;
     }
-    // What began before an outage may be done in the middle of it, and what ran into it reports that later.
+    // `is_down` was sampled before the sleep. Work that began before an outage can thus complete during it, and an
+    // `unavailable` report can arrive after the outage has ended.
     let work = if is_down {
         Work::Unavailable {
             after: about(&mut random, PAUSE),

@@ -1,4 +1,5 @@
-//! An interface accounts for every sequence at every destination, as a watch reported what became of it.
+//! Checks that an interface's final account covers every sequence at every destination, and that its counts match the
+//! outcomes that a watch reported (guarantee 9).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Every operator's action that changed something leaves an audit row, and the rows are one chain.
+//! Checks that every operator action that changed something has an audit row, and that the rows form an unbroken hash
+//! chain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -20,7 +21,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             [],
         ));
     }
-    // Rows that no action has claimed yet: by their action, with the sequence that they are about and without it.
+    // Counts of the audit rows that are not yet matched with an operator call, keyed by (action, sequence). Each row is
+    // counted under `None`, and also under its sequence if it has one.
     let mut rows: BTreeMap<(&str, Option<u64>), usize> = BTreeMap::new();
     for row in &audit.rows {
         for sequence in with_and_without(sequence_of(row)) {
@@ -37,7 +39,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let many = history.operates.iter().filter(redrives_many);
     let many: BTreeSet<usize> = many.map(|operate| operate.at).collect();
     for operate in &history.operates {
-        // The dead letters that were redriven together share a row.
+        // A bulk redrive has a single row, so skip the per-dead-letter calls that the index derived from it.
         let is_part = many.contains(&operate.at) && !redrives_many(&operate);
         let answered = operate.counted().filter(|answered| *answered < audit.at);
         let Some(answered) = answered else {
@@ -64,13 +66,13 @@ fn with_and_without(sequence: Option<u64>) -> impl Iterator<Item = Option<u64>> 
     iter::once(None).chain(sequence.map(Some))
 }
 
-/// The first number in a row's detail: the sequence, where it is about a single message.
+/// Returns the first number in a row's detail text. For a row about a single message, that is the sequence.
 fn sequence_of(row: &AuditRow) -> Option<u64> {
     let mut numbers = row.detail.split(|c: char| !c.is_ascii_digit());
     numbers.find_map(|number| number.parse().ok())
 }
 
-/// False if there was nothing to be changed.
+/// Returns false if the call's response shows that it was a no-op, which leaves no audit row.
 fn has_changed(operate: &Operate<'_>) -> bool {
     match operate.operated {
         Some((_, OperateResult::RedrivenAll { dead_letters })) => !dead_letters.is_empty(),
@@ -82,7 +84,7 @@ fn has_changed(operate: &Operate<'_>) -> bool {
     }
 }
 
-/// The word in the row of an action, and the sequence if it is about a single message.
+/// Returns the action name that the call's audit row must have, and the sequence if the call concerns a single message.
 fn row_of(operate: &Operate<'_>) -> (&'static str, Option<u64>) {
     let action = match operate.action {
         OperatorAction::Discard => "discard",

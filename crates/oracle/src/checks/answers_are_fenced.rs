@@ -1,4 +1,5 @@
-//! An answer of an epoch that is over changes nothing, and one that is recorded has moved the checkpoint (guarantees 1 and 6).
+//! Checks that an answer from a superseded epoch is never accepted, and that an accepted acknowledgment leaves the
+//! checkpoint at or beyond the acknowledged sequence (guarantees 1 and 6).
 
 use std::collections::BTreeMap;
 

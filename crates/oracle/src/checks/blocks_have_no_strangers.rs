@@ -1,4 +1,5 @@
-//! When the hold of a key ends its messages come again one behind the other, in the order of their origins, and no others among them; so do those of a bulk redrive.
+//! Checks the copies that are appended when a key hold ends: they have consecutive sequences, are in order of origin,
+//! and all have the held key. The copies of a bulk redrive must be in order of origin too.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         };
         let mut before = None;
         for sequence in *first..first + messages {
-            // Nobody has seen the traits of some, as long as the end was not read.
+            // If the final state was not read, no actor may have seen this copy's origin and key.
             let Some(traits) = history
                 .descriptions
                 .iter()

@@ -1,4 +1,5 @@
-//! What was cancelled is not delivered, and a skip marker never becomes a message (guarantee 5).
+//! Checks that a message that was cancelled before its release is never delivered, and that a skip marker never turns
+//! into a message (guarantee 5).
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             cancelled.entry(operate.sequence).or_insert(at);
         }
     }
-    // The epoch under which each destination first saw a skip marker, and the event.
+    // For each (destination, sequence), the epoch and event index of the first skip marker.
     let mut skipped = BTreeMap::new();
     for delivered in &history.delivered {
         let sequence = delivered.sequence;

@@ -1,4 +1,5 @@
-//! A checkpoint moves only over what a consumer has answered or an operator decided, or what is not meant for it (guarantees 5 and 9).
+//! Checks that a checkpoint advances only past sequences that a consumer answered, that an operator resolved, or that
+//! were routed to other destinations (guarantees 5 and 9).
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         match *step {
             Step::Answer(number) => {
                 let answer = &history.answers[number];
-                // Whatever the answer was, it may have moved the checkpoint past this sequence.
+                // Any kind of answer, not only an acknowledgment, may have moved the checkpoint past this sequence.
                 if answer.may_count() {
                     let through = answered.entry(answer.destination).or_default();
                     *through = (*through).max(answer.sequence);

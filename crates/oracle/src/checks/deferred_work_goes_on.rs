@@ -1,4 +1,5 @@
-//! A worker that defers a message leaves a state, and the next one gets exactly that back (guarantee 10).
+//! Checks that an assignment of a deferred message carries exactly the defer state that an earlier deferral reported
+//! (guarantee 10).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ pub(super) const SENTENCE: &str = "A worker that defers a message leaves a state
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // First report that left each state, by origin and stage: a redrive has the state of what it redrives.
+    // The event index of the first report of each (origin, stage, defer state). The key uses the origin because a
+    // redriven copy inherits the defer state.
     let mut left = BTreeMap::new();
     for report in history.reports.iter().filter(|report| report.may_count()) {
         if let (ReportKind::Defer { state }, Some(origin)) =

@@ -1,4 +1,5 @@
-//! Contents that an operator gives a message are those of no other message, and for one destination those of no other destination.
+//! Checks that a payload from an operator's edit is delivered only for the edited message and its copies. An edit for
+//! one destination must reach no other destination.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A receiver that discards repeats by sequence sees each message once, in order, and misses none (guarantee 7).
+//! Checks that a receiver that discards repeats by sequence gets every message exactly once and in order (guarantee 7).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::name::Name;
 pub(super) const SENTENCE: &str = "A receiver that discards repeats by sequence sees each message once, in order, and misses none (guarantee 7).";
 pub(super) const HEALED_ONLY: bool = false;
 
-/// Messages taken by a destination's receiver, over all consumers that served it.
+/// A model of one destination's receiver, which deduplicates by sequence across all consumers that serve the
+/// destination.
 #[derive(Default)]
 struct Receiver {
     last: u64,

@@ -1,4 +1,4 @@
-//! How a message ended is what its consumers saw (guarantee 5).
+//! Checks that each message's final status agrees with what the consumers received for it (guarantee 5).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             [at, message.at],
             "sequence {sequence} ended as a redrive of {of} (0 for none), and was delivered as another"
         );
-        // For one destination it may have been cancelled or parked.
+        // A message that was cancelled or parked for only one destination can be a skip marker there and a message
+        // elsewhere.
         let mut cancels = history.cancels(sequence);
         let is_apart =
             cancels.any(|cancel| cancel.destination.is_some()) || parked.contains(&sequence);

@@ -1,4 +1,5 @@
-//! An epoch is one consumer's, and nothing is delivered under an old one after a newer was seen (guarantee 6).
+//! Checks that each epoch belongs to one consumer, and that nothing is delivered under an old epoch after a newer one
+//! was seen (guarantee 6).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut holders: BTreeMap<(&Name, u64), (&Name, usize)> = BTreeMap::new();
-    // By consumer and destination, and by destination alone.
+    // The highest epoch seen so far, with its event index: `own` for each (consumer, destination), and `any` for each
+    // destination.
     let mut own: BTreeMap<(&Name, &Name), (u64, usize)> = BTreeMap::new();
     let mut any: BTreeMap<&Name, (u64, usize)> = BTreeMap::new();
     for step in &history.steps {
@@ -34,7 +36,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         );
         let own = own.entry((actor, destination)).or_insert((epoch, at));
         let any = any.entry(destination).or_insert((epoch, at));
-        // A consumer on the bare protocol keeps no lease: it may read late what was sent in time.
+        // A raw gRPC consumer does not enforce the grant's deadline, so it may read a delivery long after a valid send.
+        // Compare it only with its own earlier epochs.
         let (newest, seen) = if raw { *own } else { *any };
         ensure!(
             newest <= epoch,

@@ -1,4 +1,5 @@
-//! A message sent after a sequence was seen gets a higher one: the history fits one that happened step by step (guarantees 2 and 12).
+//! Checks that sequences are assigned linearizably: a message that is first sent after some sequence was observed gets
+//! a higher sequence (guarantees 2 and 12).
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,10 @@ pub(super) const SENTENCE: &str = "A message sent after a sequence was seen gets
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // Highest sequence seen so far, and the event that showed it.
+    // The highest sequence observed so far, and the index of the event that showed it.
     let mut top = (0, 0);
-    // Its value when each id was first sent, and when each redrive was begun.
+    // The value of `top` when each message id was first sent (`floors`), and when each operator call began
+    // (`redrives`).
     let mut floors = BTreeMap::new();
     let mut redrives = BTreeMap::new();
     for step in &history.steps {

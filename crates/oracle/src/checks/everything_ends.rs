@@ -1,4 +1,5 @@
-//! In the end every sequence was delivered or skipped at every destination, and every failure is a dead letter or was resolved (guarantees 8 and 9).
+//! Checks that by the end of a healed run, every sequence was delivered or skipped at every destination, and every
+//! failure has a dead letter or was resolved (guarantees 8 and 9).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +77,8 @@ fn all_is_done(status: &InterfaceStatus, at: usize) -> Result<(), Seen> {
     Ok(())
 }
 
-/// Checks that failures left a dead letter: those in a stage for all destinations, a consumer's rejection for its own.
+/// Checks that every failure has a dead letter or was resolved. A failure in a stage has one dead letter for all
+/// destinations; a consumer's rejection has one for that destination.
 fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     if history.redrove_unseen() {
         return Ok(());
@@ -124,7 +126,8 @@ fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         );
         let refusals = message.events.iter();
         for event in refusals.filter(|event| event.kind == EventKind::DeliveryRejected) {
-            // Refused while its key was held for a later origin, it is parked and re-enters with the decision on the key.
+            // A message that is refused while its key is held for a later origin is parked. It is requeued as a copy
+            // when the operator resolves the key.
             let reentered = |later: &FinalMessage<'_>| {
                 let mut events = later.events.iter();
                 later.redrive_of == sequence

@@ -1,4 +1,5 @@
-//! Every failure in a message's own history was reported by a worker or a consumer, or decided by an operator (guarantees 9 and 11).
+//! Checks that every failure in the cluster's history of a message was caused by a worker's report, a consumer's answer
+//! or an operator's decision (guarantees 9 and 11).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +11,12 @@ use crate::name::Name;
 pub(super) const SENTENCE: &str = "Every failure in a message's own history was reported by a worker or a consumer, or decided by an operator (guarantees 9 and 11).";
 pub(super) const HEALED_ONLY: bool = false;
 
-/// A sequence, the failure reported, and its stage or destination.
+/// Identifies a kind of failure of one message: (sequence, kind of event, stage or destination).
 type Failed<'a> = (u64, EventKind, &'a Name);
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // Reports that may have been recorded, by the kind of event they cause; those of one turn count once.
+    // The reports, answers and decisions that may have caused each kind of failure. The sets deduplicate them, because
+    // at most one per turn or epoch can take effect.
     let mut reported: BTreeMap<Failed<'_>, BTreeSet<(u64, usize)>> = BTreeMap::new();
     for report in history.reports.iter().filter(|report| report.may_count()) {
         let kind = match report.kind {
@@ -34,7 +36,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     }
     for answer in history.answers.iter().filter(|answer| answer.may_count()) {
         let kinds: &[_] = match answer.kind {
-            // The last retry allowed counts as a rejection.
+            // A `retry` that uses up the last attempt is recorded as a rejection.
             AnswerKind::Retry => &[EventKind::DeliveryRetried, EventKind::DeliveryRejected],
             AnswerKind::Reject => &[EventKind::DeliveryRejected],
             AnswerKind::Ack | AnswerKind::Unavailable => &[],
@@ -85,7 +87,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     Ok(())
 }
 
-/// How often an operator may have ended a message's delay in a stage, which its history shows as a retry.
+/// Counts the operator decisions that may have ended the message's delay in a stage early. The cluster's history of the
+/// message shows each as a retry.
 fn delays_ended(history: &InterfaceHistory<'_>, sequence: u64) -> usize {
     let operates = history.operates.iter().filter(|operate| {
         let retries = matches!(

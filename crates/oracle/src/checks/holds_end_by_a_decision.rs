@@ -1,4 +1,5 @@
-//! Where failures hold the interface, a failed message is released by an operator's decision or when its time is up (guarantee 8).
+//! Checks that on an interface whose failure policy holds, a failed message is released only by an operator's decision
+//! or when the hold expires (guarantee 8).
 
 use super::{Seen, ensure};
 use crate::history::{Content, ReportKind, SkipCause};
@@ -36,7 +37,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let mut reports = history.reports.iter();
         let first = reports.find(|report| report.sequence == sequence && *report.kind == failure);
         let waited_ms = first.map_or(u64::MAX, |report| history.ms_between(report.at, at));
-        // Cluster time runs ahead by up to a second each time that a leader's machine was suspended.
+        // Require only a quarter of the hold time, because cluster time gains up to a second whenever a leader's
+        // machine is suspended.
         ensure!(
             failures.hold_ms < u64::MAX && waited_ms >= failures.hold_ms / 4,
             [first.map_or(at, |report| report.at), at],

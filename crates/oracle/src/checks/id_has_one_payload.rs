@@ -1,4 +1,5 @@
-//! The same message_id is accepted with one payload only, and refused with another (guarantee 4).
+//! Checks that a message id is accepted with only one payload per sequence, and is refused as conflicting only if it
+//! was sent with different payloads (guarantee 4).
 
 use super::{Seen, ensure};
 use crate::history::SendResult;

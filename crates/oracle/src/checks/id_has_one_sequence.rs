@@ -1,4 +1,5 @@
-//! A message_id keeps its first sequence for as long as it is known (guarantees 2 and 4).
+//! Checks that a message id keeps its first sequence for as long as the cluster must remember the id (guarantees 2 and
+//! 4).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Messages of one key are delivered in the order of their origins, but for one that an operator sends again by itself, and
-//! one that has its key only since it came again.
+//! Checks that messages with the same key are delivered in order of origin. Exempt are messages that an operator
+//! redrives or resends individually, and copies that a stage gave a new key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         if apart.contains(&origin) || is_resent || history.may_get_its_key_late(sequence) {
             continue;
         }
-        // What was in flight behind a refused message is void.
+        // Ignore a delivery that was never confirmed as acknowledged. It may have been in flight behind a refused
+        // message, which voids it.
         if history.holds_keys(line.0) && !acknowledged.contains(&(line.0, sequence)) {
             continue;
         }

@@ -1,4 +1,5 @@
-//! A late rejection is recorded, and stays open until an operator dismisses it or sends the message again (guarantee 9).
+//! Checks that the cluster records each late rejection, and keeps it open until an operator dismisses it or sends the
+//! message again (guarantee 9).
 
 use super::{Seen, ensure};
 use crate::history::{EventKind, OperateResult, OperatorAction};

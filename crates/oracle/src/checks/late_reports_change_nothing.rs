@@ -1,4 +1,5 @@
-//! A report takes effect in its turn only, a completion in its stage only, and each once (guarantee 11).
+//! Checks that stale reports are refused (guarantee 11). A completion takes effect only while the message is in that
+//! stage, any other report only in its own turn, and each at most once.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ pub(super) const SENTENCE: &str = "A report takes effect in its turn only, a com
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // By sequence: the latest turn and stage seen, and the event; the delivery; and the reports that took effect.
+    // All keyed by sequence: the highest turn and stage assigned so far, each with its event index; the first delivery;
+    // and the reports that took effect.
     let mut turns = BTreeMap::new();
     let mut stages = BTreeMap::new();
     let mut delivered = BTreeMap::new();
@@ -63,7 +65,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                         report.turn
                     );
                 }
-                // A completed stage is entered again only from the original; anything else raises the turn.
+                // At most one completion per stage may take effect, plus one for each redrive from the original. Any
+                // other report raises the turn, so at most one per turn may take effect.
                 let key = (
                     sequence,
                     complete,

@@ -1,7 +1,8 @@
-//! Checks that hold for every history. Each has a file, a name and a sentence that cites the guarantee it guards.
+//! The checks that every history must pass. There is one module per check, with a `SENTENCE` that states the rule and
+//! cites the guarantee.
 //!
-//! A check assumes nothing about a call whose outcome is unknown: it may have taken effect at any time since it was
-//! begun, or never. So a check finds only what no correct cluster could have shown.
+//! A call whose outcome is unknown may have taken effect at any time after it began, or never, and the checks allow for
+//! all of these cases. They therefore report only behavior that no correct cluster could have shown.
 
 mod accounts_add_up;
 mod actions_leave_a_row;
@@ -54,23 +55,23 @@ use crate::history::{EventBody, History};
 use crate::interface_history::{InterfaceHistory, index};
 use crate::name::Name;
 
-/// State of the run at the end of its history.
+/// Whether a history covers a run to its end. Some checks apply only to complete runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completeness {
-    /// The history stops somewhere: anything not seen may still have happened.
+    /// The history ends at an arbitrary point, so work may be unfinished and unobserved effects may still occur.
     Cut,
-    /// All faults were healed, everything was given time to finish, and the final state was read.
+    /// All faults were healed, all work had time to finish, and the final state was recorded.
     Healed,
 }
 
-/// One check.
+/// A named rule that is checked against the history of each interface.
 #[derive(Clone, Copy)]
 pub struct Check {
-    /// Name of the check, and of its file.
+    /// Name of the check, which is also the name of its module.
     pub name: &'static str,
-    /// The rule, with the number of the guarantee.
+    /// The rule as a sentence, with the numbers of the guarantees that it tests.
     pub sentence: &'static str,
-    /// It only holds for runs that were healed and drained.
+    /// True if the check applies only to runs that were healed and drained.
     pub healed_only: bool,
     run: fn(&InterfaceHistory<'_>) -> Result<(), Seen>,
 }
@@ -84,7 +85,7 @@ impl fmt::Debug for Check {
     }
 }
 
-/// Observation that breaks a rule, and the events that show it.
+/// A failed check's description of what it observed, with the indexes of the history events that prove it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     text: String,
@@ -100,7 +101,8 @@ impl Seen {
     }
 }
 
-/// Returns an `Err` with the observation unless the condition holds.
+/// Returns early with a `Counterexample` unless the condition holds. The arguments are the condition, the relevant
+/// event indexes in brackets, and a format string.
 macro_rules! ensure {
     ($holds:expr, [$($at:expr),* $(,)?], $($text:tt)+) => {
         if !$holds {
@@ -121,7 +123,7 @@ macro_rules! checks {
     };
 }
 
-/// All checks.
+/// All checks, in the order in which they run.
 pub const ALL: &[Check] = checks![
     origin_and_key_agree,
     orders_are_whole,
@@ -169,21 +171,21 @@ pub const ALL: &[Check] = checks![
     everything_ends,
 ];
 
-/// Name of the violation for a history that can't be judged at all.
+/// The check name that is reported for a malformed history, on which no check can run.
 pub const UNREADABLE: &str = "history";
 
-/// A broken guarantee.
+/// A violation of a guarantee that a check found in a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Name of the check.
+    /// Name of the check that failed.
     pub check: &'static str,
     /// The rule that was broken.
     pub sentence: &'static str,
-    /// Interface concerned; `None` if the history itself is invalid.
+    /// The interface on which the check failed; `None` if the history itself is malformed.
     pub interface: Option<Name>,
-    /// The observation.
+    /// A description of what the check observed.
     pub seen: String,
-    /// Indexes of the events that show it.
+    /// Indexes of the history events that prove the violation.
     pub events: Vec<usize>,
 }
 
@@ -198,7 +200,8 @@ impl fmt::Display for Violation {
 }
 
 impl Violation {
-    /// Formats the violation for people, with its events and up to `around` faults that precede the last of them.
+    /// Formats the violation as human-readable text, followed by its events and by up to `around` injected faults that
+    /// precede the last of those events.
     #[must_use]
     pub fn show(&self, history: &History, around: usize) -> String {
         let last = self.events.iter().max().copied().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Sequences are 1, 2, 3, without gaps: each is some message's (guarantee 2).
+//! Checks that sequences are 1, 2, 3 and so on without gaps: every sequence belongs to some message (guarantee 2).
 
 use super::{Seen, ensure};
 use crate::interface_history::InterfaceHistory;
@@ -33,7 +33,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     Ok(())
 }
 
-/// Number of calls that may have made a sequence whose message nobody saw under it.
+/// Returns an upper bound on the number of sequences that may exist without any actor having observed their message,
+/// such as those of sends with an unknown outcome.
 fn unclaimed(history: &InterfaceHistory<'_>, highest: u64) -> u64 {
     let sequence_of = |id| {
         let observations = history.observations.iter();

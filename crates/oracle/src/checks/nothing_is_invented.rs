@@ -1,4 +1,5 @@
-//! What a worker or a consumer is handed was sent by a producer, or left so by the stage before or by an operator (guarantees 9 and 10).
+//! Checks that every message id and payload that a worker or consumer receives came from a producer, an earlier stage
+//! or an operator (guarantees 9 and 10).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::name::Digest;
 pub(super) const SENTENCE: &str = "What a worker or a consumer is handed was sent by a producer, or left so by the stage before or by an operator (guarantees 9 and 10).";
 pub(super) const HEALED_ONLY: bool = false;
 
-/// Payloads that may have existed, with the event from which on each may have.
+/// The digests of the payloads that a message may have had, each with the earliest event index from which it is
+/// possible.
 type Payloads = BTreeMap<Digest, usize>;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
@@ -71,27 +73,29 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     Ok(())
 }
 
-/// Notes that a payload may have existed since then, or since an earlier event that is known: a worker that is late may
-/// say of a message's origin what another one has said of the message already.
+/// Adds a possible payload, and keeps the earliest event index if the payload is already known. That happens when a
+/// slow worker reports the same payload for a message's origin that another worker has already reported for the copy.
 fn add(payloads: &mut Payloads, digest: Digest, since: usize) {
     let first = payloads.entry(digest).or_insert(since);
     *first = (*first).min(since);
 }
 
-/// Payloads that each sequence may have had on entering each stage, and after the last.
+/// Returns, for each sequence, the payloads that it may have had on entering each stage. A final element holds those
+/// after the last stage.
 fn payloads(history: &InterfaceHistory<'_>) -> BTreeMap<u64, Vec<Payloads>> {
     let mut reports: BTreeMap<u64, Vec<_>> = BTreeMap::new();
     for report in history.reports.iter().filter(|report| report.may_count()) {
         reports.entry(report.sequence).or_default().push(report);
     }
     let mut payloads: BTreeMap<u64, Vec<Payloads>> = BTreeMap::new();
-    // A redrive's dead letter has a lower sequence, so it is in the map already when it is looked up.
+    // A copy's parent has a lower sequence, so iterating in order computes the parent's payloads first.
     for (sequence, id) in &history.ids {
         let parent = history
             .redrives
             .get(id)
             .and_then(|parent| payloads.get(parent));
-        // The number of the failed stage is not always known, so any payload of the dead letter counts for all stages.
+        // The stage at which the parent failed is not always known, so allow each of the parent's payloads at every
+        // stage.
         let mut inherited = Payloads::new();
         for (digest, since) in parent.into_iter().flatten().flatten() {
             add(&mut inherited, *digest, *since);
@@ -99,7 +103,7 @@ fn payloads(history: &InterfaceHistory<'_>) -> BTreeMap<u64, Vec<Payloads>> {
         for (digest, since, _) in history.edits(*sequence) {
             add(&mut inherited, digest, since);
         }
-        // It may not be known whether an id is a redrive's or a correction's: then it may have the payloads of both.
+        // An id may be ambiguous between a redriven copy and a producer's correction, so allow the payloads of both.
         let mut first = inherited.clone();
         for (digest, since) in sent(history, *sequence, id) {
             add(&mut first, digest, since);
@@ -131,8 +135,8 @@ fn payloads(history: &InterfaceHistory<'_>) -> BTreeMap<u64, Vec<Payloads>> {
     payloads
 }
 
-/// Payloads sent by producers under this id: the accepted one if that is known for this sequence. Another check finds
-/// refused messages that have a sequence.
+/// Returns the payloads that producers sent under this id, narrowed to the accepted payload if that is known for this
+/// sequence. If every send was refused, returns all of them, because `refused_leaves_nothing` reports that violation.
 fn sent(history: &InterfaceHistory<'_>, sequence: u64, id: &Uuid) -> Payloads {
     let calls = history.sends_of.get(id).into_iter().flatten();
     let sends: Vec<&Send<'_>> = calls.map(|call| &history.sends[*call]).collect();
@@ -141,7 +145,7 @@ fn sent(history: &InterfaceHistory<'_>, sequence: u64, id: &Uuid) -> Payloads {
     let unrefused = sends.iter().any(|send| !send.refused());
     let mut payloads = Payloads::new();
     for send in &sends {
-        // The same payload may have been sent, and accepted, before the call that got this answer.
+        // Consider every send of the accepted payload, because an earlier send may be the one that took effect.
         let possible = match accepted {
             Some(accepted) => accepted.digest == send.digest,
             None => !send.refused() || !unrefused,

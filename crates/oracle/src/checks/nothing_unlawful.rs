@@ -1,4 +1,5 @@
-//! What a client must not be able to do is refused (guarantees 6 and 11).
+//! Reports the violations that actors detected themselves, such as an invalid request that the cluster accepted
+//! (guarantees 6 and 11).
 
 use super::{Seen, ensure};
 use crate::interface_history::InterfaceHistory;

@@ -1,4 +1,5 @@
-//! A producer's own numbers are each one message's, in their order and without a gap (guarantee 3).
+//! Checks producer sequences: each number is accepted for only one message, in ascending order, and only after the
+//! preceding number was sent (guarantee 3).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Of several decisions about one turn of a message, or one hold of a key, one counts.
+//! Checks that of several operator decisions that name the same turn of a message, or the same hold of a key, at most
+//! one takes effect.
 
 use std::collections::BTreeMap;
 

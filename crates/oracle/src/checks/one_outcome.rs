@@ -1,4 +1,5 @@
-//! A released sequence has one outcome, the same for ever and for every destination for which no operator has decided otherwise (guarantee 5).
+//! Checks that a released sequence has the same outcome in every delivery and at every destination, unless it was
+//! edited, cancelled or parked for one destination (guarantee 5).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use crate::name::Digest;
 pub(super) const SENTENCE: &str = "A released sequence has one outcome, the same for ever and for every destination for which no operator has decided otherwise (guarantee 5).";
 pub(super) const HEALED_ONLY: bool = false;
 
-/// The part of an outcome that must not change. `dead_letter` is not part of it: that changes when one is resolved.
+/// The part of a delivery that must never change: the payload digest and `redrive_of`, or the skip cause. The
+/// `dead_letter` flag is left out, because it changes when the dead letter is resolved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Outcome {
     Message(Digest, u64),

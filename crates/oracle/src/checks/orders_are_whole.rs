@@ -1,4 +1,5 @@
-//! An order that is built from parts is a message once its producer finishes it, with each of its items once (guarantees 4 and 9).
+//! Checks that a multipart order becomes a message only after its producer finishes it, and that the message has each
+//! item exactly once (guarantees 4 and 9).
 
 use super::{Seen, ensure};
 use crate::history::Content;

@@ -1,4 +1,5 @@
-//! Everyone sees the same origin and key of a message, unless a worker gives it another key: the outside knows the work on it by its origin (guarantee 10).
+//! Checks that all actors see the same origin and key for a sequence, unless a worker changes the key. The origin must
+//! be stable because outside systems identify the work on a message by it (guarantee 10).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     for seen in &history.descriptions {
         let (at, traits) = *first.entry(seen.sequence).or_insert((seen.at, seen.traits));
         let may_differ = traits.key != seen.traits.key && history.may_change_its_key(seen.sequence);
-        // Workers do not learn which message a reprocessed one repeats.
+        // Assignments do not carry `resend_of`, so for a reprocessed copy a worker sees 0 where other actors see a
+        // sequence.
         let is_reprocessed = || {
             traits.key == seen.traits.key
                 && traits.resend_of.min(seen.traits.resend_of) == 0

@@ -1,4 +1,5 @@
-//! What is reprocessed, or redriven from its original, begins at the first stage as its producer sent it, and goes only where the operator said (guarantee 10).
+//! Checks that a message that is reprocessed, or redriven from its original, starts at the first stage with the
+//! producer's payload, and reaches only the destinations that the operator named (guarantee 10).
 
 use super::{Seen, ensure};
 use crate::history::{Content, OperateResult, OperatorAction, ReportKind};
@@ -83,7 +84,8 @@ fn check_deliveries(
             if runs.peek().is_some() {
                 runs.any(|assigned| is_original(assigned.digest))
             } else {
-                // A worker that guesses the turn can complete the stage without having seen the payload.
+                // No assignment was recorded, but a rogue worker that guesses the turn can complete the stage without
+                // one.
                 history.reports.iter().any(|report| {
                     report.at > operate.at
                         && report.sequence == sequence

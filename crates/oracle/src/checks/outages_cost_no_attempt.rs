@@ -1,4 +1,5 @@
-//! An assignment counts the failed attempts that were reported, up to the stage's limit, and neither deferrals nor outages (guarantee 9).
+//! Checks that an assignment's attempt count is below the stage's limit and includes only reported retries, not
+//! deferrals or outages (guarantee 9).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ pub(super) const SENTENCE: &str = "An assignment counts the failed attempts that
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // Turns in which an attempt may have failed, by sequence and stage.
+    // For each (sequence, stage), the turns in which a `retry` report may have taken effect.
     let mut failed: BTreeMap<_, BTreeSet<u32>> = BTreeMap::new();
     for step in &history.steps {
         match *step {
@@ -23,7 +24,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             }
             Step::Assigned(number) => {
                 let assigned = &history.assigned[number];
-                // What came again in a block has its attempts from before.
+                // Skip copies, because one that was requeued in bulk keeps the attempts of its earlier sequence.
                 if history.is_made(assigned.sequence) {
                     continue;
                 }

@@ -1,4 +1,5 @@
-//! A message that an operator sends again comes behind a later one of its key only if the answer said so.
+//! Checks that a redriven or resent message is delivered after a later message with the same key only if the response
+//! to the operator reported that overtaking.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +13,14 @@ pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let acknowledged = history.acknowledged();
-    // The latest origin that each destination has taken of each key, and the event.
+    // For each (destination, key), the highest origin acknowledged so far and the event index of its delivery.
     let mut latest = BTreeMap::new();
     for ((line, sequence), at) in history.keyed_deliveries() {
         let (destination, Some(origin)) = (line.0, history.origin(sequence)) else {
             continue;
         };
-        // A stage may give a message its key after the answer, which then could not count it.
+        // A stage may change the key after the operator's call, whose response then could not have counted the
+        // overtaking.
         if history.may_change_its_key(sequence) {
             continue;
         }
@@ -38,8 +40,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     Ok(())
 }
 
-/// The last call that put this message, or what it was made from, at the tail for the destination, with its answer; but
-/// only if that certainly reported no overtaking.
+/// Finds the last operator call that appended this copy, or an earlier copy of the same origin, for `destination`.
+/// Returns the event indexes of its request and response, but only if the response certainly reported no overtaking.
 fn silent_cause(
     history: &InterfaceHistory<'_>,
     destination: &Name,
@@ -69,7 +71,7 @@ fn silent_cause(
                 }),
             ) => (*first..first + messages, *overtaken),
             _ if operate.counted().is_some() => continue,
-            // Nobody knows what the answer said.
+            // The remaining calls have an unknown outcome. One that may concern this origin makes the result uncertain.
             (OperatorAction::Redrive { .. }, _) if history.origin(operate.sequence) != origin => {
                 continue;
             }
@@ -83,7 +85,7 @@ fn silent_cause(
             _ => continue,
         };
         for made in made.filter(|made| *made <= sequence) {
-            // One whose origin nobody has seen may be the cause, too.
+            // A copy whose origin was never observed may have this origin too.
             let is_its = history.origin(made).is_none_or(|it| Some(it) == origin);
             if is_its && last.is_none_or(|(before, ..)| before < made) {
                 last = Some((made, operate, overtaken));
@@ -92,7 +94,7 @@ fn silent_cause(
     }
     let (made, operate, overtaken) = last?;
     let is_certain = history.origin(made).is_some() && history.is_at_latest_level(operate.at);
-    // The response to a reprocess has no such count.
+    // The response to a reprocess does not count overtaking.
     let has_count = !matches!(operate.action, OperatorAction::Reprocess { .. });
     (is_certain && has_count && overtaken == 0).then_some((operate.at, operate.counted()?))
 }

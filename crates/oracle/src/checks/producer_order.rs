@@ -1,4 +1,4 @@
-//! A producer's messages get their sequences in the order in which it sent them (guarantee 3).
+//! Checks that a producer's messages get their sequences in the order in which the producer sent them (guarantee 3).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ pub(super) const SENTENCE: &str =
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // Lowest sequence for each place in each producer's order: a replay of a forgotten message gets another sequence.
+    // For each producer, the lowest sequence of each message, keyed by sending order. A replay after the cluster has
+    // forgotten the id gets a second, higher sequence.
     let mut accepted: BTreeMap<_, BTreeMap<u64, (u64, usize)>> = BTreeMap::new();
     for send in &history.sends {
         if let (Some(order), Some((at, sequence))) = (send.order, send.accepted()) {

@@ -1,4 +1,5 @@
-//! A read shows everything that was known to have happened before it was begun, and nothing that nobody asked for (guarantee 12).
+//! Checks that reads are linearizable: a read reflects everything that was known to have happened before it began, and
+//! shows no more sequences than the calls so far can have created (guarantee 12).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::name::Name;
 pub(super) const SENTENCE: &str = "A read shows everything that was known to have happened before it was begun, and nothing that nobody asked for (guarantee 12).";
 pub(super) const HEALED_ONLY: bool = false;
 
-/// A number that only grows: the value it is known to have reached, and the event that showed it.
+/// A lower bound on a monotonic counter: (highest value observed, index of the event that showed it).
 type Known = (u64, usize);
 
 #[derive(Clone, Default)]
@@ -26,7 +27,8 @@ struct Knowledge<'h> {
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut known = Knowledge::default();
     let mut begun = BTreeMap::new();
-    // Number of calls that may each have made a sequence, and of those that came in blocks.
+    // An upper bound on the last sequence: one for each send or operator call so far, plus all copies that were
+    // appended in bulk.
     let mut calls = history.block_messages();
     for step in &history.steps {
         match *step {

@@ -1,4 +1,4 @@
-//! Whenever it is read, checkpoint <= watermark <= last sequence (guarantee 5).
+//! Checks that every read satisfies `checkpoint <= watermark <= last sequence` (guarantee 5).
 
 use super::{Seen, ensure};
 use crate::interface_history::InterfaceHistory;

@@ -1,4 +1,5 @@
-//! Where a refusal holds the key, the destination takes no later message of that key before an operator has decided.
+//! Checks that at a destination where a refusal holds the key, no later message with that key is delivered until an
+//! operator has resolved the hold.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ pub(super) const SENTENCE: &str = "Where a refusal holds the key, the destinatio
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // The last refused sequence of each destination and key.
+    // The last refused sequence for each (destination, key).
     let mut refused = BTreeMap::new();
     for event in history.final_watch.into_iter().flatten() {
         let sequence = event.sequence;
@@ -24,7 +25,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let (None, Some(&failed)) = (skipped, refused.get(&(destination, key))) else {
             continue;
         };
-        // A resend of an earlier message overtakes nothing, and passes the hold.
+        // A resent message with an earlier origin than the held one overtakes nothing, so it may pass the hold.
         let origins = history.origin(sequence).zip(history.origin(failed));
         if origins.is_some_and(|(own, held)| own < held) {
             continue;

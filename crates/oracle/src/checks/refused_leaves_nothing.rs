@@ -1,4 +1,4 @@
-//! A message that was refused has no sequence (guarantees 3 and 13).
+//! Checks that a message whose every send was refused has no sequence (guarantees 3 and 13).
 
 use super::{Seen, ensure};
 use crate::interface_history::InterfaceHistory;

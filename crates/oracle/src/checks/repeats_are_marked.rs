@@ -1,4 +1,5 @@
-//! A message that is delivered again has a repeat, unless its consumers have declined every earlier delivery (guarantee 7).
+//! Checks that a redelivered message has `repeats` above 0, unless consumers answered every earlier delivery negatively
+//! (guarantee 7).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         .iter()
         .filter(|delivered| matches!(delivered.content, Content::Message { .. }))
         .collect();
-    // A former holder may see its delivery after the next holder has seen the repeat.
+    // Sort by epoch, not by time, because a former grant holder may see its delivery after the next holder has seen the
+    // repeat.
     deliveries.sort_by_key(|delivered| delivered.epoch);
     let mut in_doubt = BTreeMap::new();
     for delivered in deliveries {

@@ -1,4 +1,4 @@
-//! Whoever sees a sequence sees the same message (guarantee 2).
+//! Checks that all actors see the same message id for a given sequence (guarantee 2).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A skip has a cause that somebody reported, and a failure leaves a dead letter (guarantees 5 and 9).
+//! Checks that every skip marker is explained by a report or an operator's action, and that a failed message has a dead
+//! letter (guarantees 5 and 9).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         .filter(|operate| operate.may_count() && operate.destination.is_none())
         .map(|operate| operate.sequence)
         .collect();
-    // What was parked leaves its dead letter when it comes again, and what was not released yet has none.
+    // Cases in which the dead letter may already be gone: a bulk redrive with an unknown outcome may have resolved it,
+    // or a parked message may have been requeued.
     let is_again = |cause| {
         history.redrove_unseen() || (cause == SkipCause::HeldKey && history.block_messages() > 0)
     };
@@ -53,12 +55,14 @@ fn has_cause(
     reports: &[&Report<'_>],
 ) -> bool {
     let before = || reports.iter().filter(|report| report.at < delivered.at);
-    // Failures that a message had before it came again in a block count on.
+    // A copy may have inherited attempts and losses from its earlier sequence, so those causes can't be verified for
+    // it.
     let made = history.is_made(delivered.sequence);
     match cause {
         SkipCause::Attempts | SkipCause::Losses if made => true,
         SkipCause::Rejected => {
-            // An operator can skip a message that has suspended its stage, which fails it as rejected.
+            // An operator can skip a message whose `unavailable` report suspended the stage. The message then fails as
+            // rejected.
             let was_skipped = history.operates.iter().any(|operate| {
                 matches!(
                     operate.action,
@@ -89,7 +93,7 @@ fn has_cause(
                 let turns: BTreeSet<_> = retries.map(|report| report.turn).collect();
                 turns.len() >= stage.max_attempts as usize
             }),
-        // A vanished worker reports nothing; only the message's own history shows it.
+        // A lost worker reports nothing, so count the losses in the cluster's history of the message.
         SkipCause::Losses => {
             let ended = history.messages.iter();
             let final_message = ended

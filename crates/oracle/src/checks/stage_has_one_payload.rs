@@ -1,4 +1,5 @@
-//! Whoever is handed a message for a stage gets the same bytes unless an operator edits them, and a turn belongs to one try of one stage (guarantees 10 and 11).
+//! Checks that all assignments of a message for one stage carry the same payload, unless an operator changes it, and
+//! that each turn belongs to one attempt at one stage (guarantees 10 and 11).
 
 use std::collections::BTreeMap;
 

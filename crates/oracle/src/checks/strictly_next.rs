@@ -1,4 +1,5 @@
-//! Under a grant sequences arrive as checkpoint + 1, + 2 and on, without omission or repeat (guarantee 5).
+//! Checks that under each grant, sequences arrive in order from checkpoint + 1, without omissions or repeats (guarantee
+//! 5).
 
 use std::collections::BTreeMap;
 
@@ -8,19 +9,21 @@ use crate::interface_history::{InterfaceHistory, Step};
 pub(super) const SENTENCE: &str = "Under a grant sequences arrive as checkpoint + 1, + 2 and on, without omission or repeat (guarantee 5).";
 pub(super) const HEALED_ONLY: bool = false;
 
-/// Deliveries of one destination to one consumer.
+/// How far one consumer has got in the deliveries of one destination.
 #[derive(Clone, Copy, Default)]
 struct Line {
     epoch: u64,
-    /// Last sequence under the epoch, or the checkpoint at which it began, and the event that showed it.
+    /// The last sequence delivered in this epoch, or else the grant's checkpoint, with its event index. `None` if
+    /// neither was observed.
     last: Option<(u64, usize)>,
-    /// Last sequence that this consumer has acknowledged: the client library does not show it again.
+    /// The highest sequence that this consumer has answered. The client library hides redeliveries of acknowledged
+    /// sequences.
     handled: u64,
 }
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut lines: BTreeMap<_, Line> = BTreeMap::new();
-    // Last sequence of each destination that any consumer has acknowledged.
+    // For each destination, the highest sequence that any consumer has answered, unless that answer was refused.
     let mut acked: BTreeMap<_, u64> = BTreeMap::new();
     for step in &history.steps {
         match *step {
@@ -50,7 +53,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                     line.epoch = delivered.epoch;
                     line.last = None;
                 }
-                // If the grant itself was not seen, the checkpoint is at most the last acknowledged sequence.
+                // If the grant was not observed, use the highest answered sequence, which is an upper bound on the
+                // checkpoint.
                 let acked = acked
                     .get(delivered.destination)
                     .copied()

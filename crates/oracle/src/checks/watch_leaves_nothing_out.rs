@@ -1,4 +1,5 @@
-//! A watch that is interrupted and goes on after its last cursor tells what one from the beginning does, in the same order.
+//! Checks that a watch that is interrupted and resumed from its last cursor reports the same events, in the same order,
+//! as a watch from the beginning.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             "a watch from the beginning reported {second} after {first}"
         );
     }
-    // The run is over once the watcher has received the last event of all.
+    // A healed run ends only after the watcher has received the last event, so both lists must match to the end.
     let mut received = BTreeMap::new();
     let mut all = all.iter();
     for (at, event) in &history.watched {
@@ -33,7 +34,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             );
             continue;
         }
-        // It may be ahead of the one that was begun later.
+        // The resumed watcher may have received events beyond the point at which the final watch stopped.
         let Some(due) = all.next() else {
             break;
         };
@@ -59,7 +60,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     Ok(())
 }
 
-/// Where a cursor is: its log entry, and its place among what that decided, or behind all of it.
+/// Parses a cursor into a sortable pair: (log index, position among that entry's events). A cursor without a position
+/// sorts after all events of the entry.
 fn place(cursor: &str) -> (u64, u64) {
     let numbers = cursor.split(|c: char| !c.is_ascii_digit());
     let mut numbers = numbers.filter_map(|number| number.parse().ok());

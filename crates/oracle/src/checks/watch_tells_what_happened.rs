@@ -1,5 +1,5 @@
-//! A watch tells how each message ended for each destination, once and as it was seen there, and nothing that did not
-//! happen.
+//! Checks that a watch reports each message's outcome at each destination exactly once, in agreement with what the
+//! consumers saw, and reports nothing that did not happen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,7 +92,8 @@ fn in_words(event: &WatchEvent) -> String {
     format!("that sequence {sequence} was {kind:?}{cause} for {destination}")
 }
 
-/// True if somebody did what a watch tells of a message that has not ended by that.
+/// Returns true if the history can explain a watch event that is not a final outcome at a destination, such as a
+/// failure, a hold or a discard. `failed` holds the sequences that the watch has reported as failed so far.
 fn has_happened(
     history: &InterfaceHistory<'_>,
     event: &WatchEvent,
@@ -113,7 +114,8 @@ fn has_happened(
     }
 }
 
-/// True if a message ended for a destination as its consumers saw it, or as they and operators decided.
+/// Returns true if the outcome that a watch reported (`skipped`, or `None` for delivered) is consistent with the
+/// deliveries in `there` and with the consumers' and operators' actions.
 fn has_ended_so(
     history: &InterfaceHistory<'_>,
     (destination, sequence): (&Name, u64),
@@ -131,7 +133,8 @@ fn has_ended_so(
         None => got_message,
         Some(SkipCause::Refused) if history.may_be_lost(destination, sequence) => true,
         Some(SkipCause::Refused) => got_message && history.may_be_refused(destination, sequence),
-        // A consumer may have stored it before that, and never received a response.
+        // A message can be cancelled for this destination after a consumer has received it, but before the
+        // acknowledgment is recorded.
         Some(SkipCause::Cancelled) if got_message => {
             let mut cancels = history.cancels(sequence);
             cancels.any(|cancel| cancel.destination == Some(destination))
@@ -141,7 +144,8 @@ fn has_ended_so(
     }
 }
 
-/// True if a message ended as one that had `failed` in a stage before, or had not.
+/// Returns true if a message's final outcome (`skipped`) is consistent with whether the watch earlier reported a
+/// failure in a stage (`failed`).
 fn agrees_with_failure(
     history: &InterfaceHistory<'_>,
     sequence: u64,
@@ -162,7 +166,7 @@ fn agrees_with_failure(
     }
 }
 
-/// Checks that a watch names the message from which each one was made, and the id that its producer gave it.
+/// Checks that each watch event has the right origin, and the message id under which the producer sent the message.
 fn names_are_right(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Result<(), Seen> {
     let sent = history.sends.iter();
     let sent = sent.filter_map(|send| Some((send.accepted()?.1, send.sent_as)));
@@ -173,7 +177,7 @@ fn names_are_right(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Res
         let origin = event.origin;
         let id = event.message_id;
         let is_its = history.origin(sequence).is_none_or(|there| there == origin);
-        // What is sent once more may be so old that the interface has forgotten its id.
+        // A resent message may be so old that the interface has forgotten its id.
         let is_known = !history.may_be_forgotten(origin, last);
         let sent_as = if is_known { sent.get(&origin) } else { None };
         ensure!(
@@ -185,7 +189,8 @@ fn names_are_right(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Res
     Ok(())
 }
 
-/// Checks that nothing is delivered of which a watch has reported that nothing comes any more.
+/// Checks that a watch reports no delivery for an origin after an event whose `may_come` was false. Resent messages are
+/// exempt.
 fn lost_is_lost(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Result<(), Seen> {
     let resent = history
         .descriptions

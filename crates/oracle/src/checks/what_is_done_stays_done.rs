@@ -1,4 +1,5 @@
-//! What a destination is done with never comes back under a later epoch (guarantees 5 and 7).
+//! Checks that a sequence at or below a destination's checkpoint is never delivered again in a later epoch (guarantees
+//! 5 and 7).
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,9 @@ pub(super) const SENTENCE: &str =
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    // By destination and epoch: the highest checkpoint known to have been reached by then. A grant's own deliveries
-    // begin after its checkpoint, too, so that one counts for the epoch before.
+    // For each destination and epoch, the highest checkpoint known to be reached by the end of that epoch, with its
+    // event index. A grant's checkpoint counts for the preceding epoch, because it also bounds the grant's own
+    // deliveries.
     let mut reached: BTreeMap<_, BTreeMap<u64, (u64, usize)>> = BTreeMap::new();
     let mut note = |destination, epoch, checkpoint, at| {
         let epochs = reached.entry(destination).or_default();

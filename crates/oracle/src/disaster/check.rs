@@ -1,4 +1,4 @@
-//! Checks the events of a drill.
+//! Checks the events of a disaster drill against guarantee 20.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,41 +9,47 @@ use super::event::{Event, InterfaceEvent};
 use super::loss::{InterfaceLoss, Loss};
 use crate::name::{Digest, Name};
 
-/// What must hold in a drill. A message is *lost* if its sequence is beyond the last one that a restore kept. One in
-/// the *tail* of a recovery, which is kept but beyond the last shared sequence, counts as lost, but need not be resent.
+/// The rules that a disaster drill checks.
+///
+/// A message is *lost* if its sequence is beyond the last one that a restore kept. A recovery may also keep an
+/// uncommitted *tail*: messages beyond the last sequence that both histories certainly share. Those count as lost too,
+/// but need not be resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// A restore keeps every message that was archived.
     ArchiveIsRestored,
-    /// A message that is not lost keeps its sequence, and no other message gets it.
+    /// A message that was not lost keeps its sequence, and no other message gets that sequence.
     SequencesAreKept,
-    /// The receiver stores every message under the id with which it was sent, also a lost one that was resent.
+    /// The receiver stores every message, under the id with which it was sent. That includes messages that were lost
+    /// and resent.
     EveryMessageArrives,
-    /// The receiver stores a message twice only if it was lost, and gets none that was marked as received.
+    /// The receiver stores a message twice only if the message was lost, and gets no message that the operator marked
+    /// as received.
     DeliveredOnce,
-    /// A stage has one idempotency key for a message that is not lost, and no key serves two effects. The key of a lost
-    /// message is not used again.
+    /// Each (message, stage) has one idempotency key, which no other message or stage shares. A lost message gets new
+    /// keys, and the old ones are never reused.
     EffectsHappenOnce,
-    /// A delivery is the output of the stages for that message, and not that of a stale report.
+    /// A delivered payload is the stages' output for that same message, and not the result of a stale report from
+    /// before the restore.
     PayloadsAreTheirOwn,
-    /// Each sender's messages are stored in its order.
+    /// The receiver stores each sender's messages in sending order.
     OrderHolds,
-    /// A restored interface accepts, assigns and delivers nothing before it is released.
+    /// A restored interface accepts, assigns and delivers nothing until the operator ends its restore holds.
     NothingWhileHeld,
-    /// A destination is held if and only if its receiver is beyond the branch point.
+    /// A destination gets a position hold if and only if its receiver's position is beyond the branch point.
     ReceiversAheadAreHeld,
-    /// Incarnations rise, and the epochs of a restored cluster are above all earlier ones.
+    /// Each restore raises the incarnation, and the restored cluster's epochs exceed all earlier epochs.
     EpochsRise,
 }
 
-/// A broken rule.
+/// A violation of one of the drill's rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The rule.
+    /// The rule that was violated.
     pub rule: Rule,
-    /// The interface on which it was broken.
+    /// The interface on which the rule was violated.
     pub interface: Name,
-    /// What happened.
+    /// A description of what was observed.
     pub text: String,
 }
 
@@ -53,20 +59,21 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The result of a check. The counts show which cases the drill has reached.
+/// The result of checking a drill: the violations, and counts that show which cases the drill covered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// The broken rules.
+    /// The violations found; empty if the drill passed.
     pub violations: Vec<Violation>,
-    /// Messages that were sent.
+    /// Number of distinct messages sent.
     pub messages: u64,
-    /// Messages that a restore lost.
+    /// Number of messages that a restore lost.
     pub lost: u64,
-    /// Messages that were lost or in a tail, and were stored again.
+    /// Number of messages that a receiver stored a second time, after they were lost or were in a recovery's
+    /// uncommitted tail.
     pub repeated: u64,
-    /// Stages that ran both before and after a restore, with the same key.
+    /// Number of stage runs that were repeated after a restore with the same idempotency key.
     pub keys_kept: u64,
-    /// Destinations that were held because their receivers were ahead.
+    /// Number of destinations that were held because the receiver's position was beyond the branch point.
     pub receivers_ahead: u64,
 }
 
@@ -105,12 +112,12 @@ struct Message {
     number: u64,
     digest: Digest,
     has_arrived: bool,
-    /// The sequence that it had in the tail of a recovery.
+    /// The message's sequence in the uncommitted tail of a recovery, if it was there.
     tail_sequence: Option<u64>,
-    /// This field and the following ones are reset when the message is lost.
+    /// The message's sequence, once observed. This field and those below are reset when a restore loses the message.
     sequence: Option<u64>,
     is_stored: bool,
-    /// By stage: the idempotency key, and the number of restores before its last use.
+    /// For each stage name: the idempotency key, and how many restores had happened when the key was last used.
     keys: BTreeMap<Name, (Uuid, u32)>,
 }
 
@@ -119,13 +126,13 @@ struct Interface {
     broken: Vec<(Rule, String)>,
     messages: BTreeMap<Uuid, Message>,
     by_sequence: BTreeMap<u64, Uuid>,
-    /// The message and stage of each idempotency key.
+    /// Maps each idempotency key to the (message id, stage) that used it.
     effects: BTreeMap<Uuid, (Uuid, Name)>,
-    /// The keys of lost messages.
+    /// The idempotency keys of lost messages, which must not be used again.
     retired_keys: BTreeSet<Uuid>,
-    /// By sender: the highest number that was ever stored, and the last one stored since the last restore.
+    /// For each sender: (highest message number ever stored, last number stored since the latest restore).
     numbers: BTreeMap<Name, (u64, u64)>,
-    /// The receiver's stored incarnation and sequence.
+    /// The receiver's stored position, as (incarnation, sequence).
     position: (u32, u64),
     epoch: u64,
     archived: u64,
@@ -133,12 +140,13 @@ struct Interface {
     last_restore: Option<Restore>,
 }
 
+/// The facts about an interface's latest restore against which later events are checked.
 struct Restore {
     old_incarnation: u32,
     incarnation: u32,
     branch_point: u64,
     last_sequence: u64,
-    /// The highest epoch before it.
+    /// The highest epoch observed before the restore.
     old_epoch: u64,
     ingest_held: bool,
     delivery_held: bool,
@@ -208,7 +216,7 @@ impl Interface {
         }
     }
 
-    /// The rules that apply only to a restored interface.
+    /// Checks an event against the rules that apply only after a restore. Does nothing before the first restore.
     fn check_against_restore(&mut self, event: &InterfaceEvent, findings: &mut Findings) {
         let Some(mut restore) = self.last_restore.take() else {
             return;
@@ -240,7 +248,8 @@ impl Interface {
             } => {
                 let is_unchanged = last_sequence == restore.last_sequence;
                 require(held && is_unchanged, Rule::NothingWhileHeld);
-                // A receiver that stored nothing in the old incarnation may have presented any of its checkpoints.
+                // The expected hold is known only if the receiver stored a position in the old incarnation. Otherwise
+                // it may have presented any of that incarnation's checkpoints.
                 if position.0 == restore.old_incarnation {
                     let expected = (position.1 > restore.branch_point).then_some(position.1);
                     require(ahead == expected, Rule::ReceiversAheadAreHeld);
@@ -257,7 +266,7 @@ impl Interface {
         self.last_restore = Some(restore);
     }
 
-    /// Notes that the message was seen with this sequence.
+    /// Records that a message was observed with this sequence, and checks that neither was paired differently before.
     fn place(&mut self, message_id: Uuid, sequence: u64) {
         let Some(message) = self.messages.get_mut(&message_id) else {
             let text = format!("{message_id} at {sequence} was never sent");
@@ -380,7 +389,8 @@ impl Interface {
 
     fn end(&mut self) {
         for (message_id, message) in &self.messages {
-            // A message of a tail need not be seen again, unless another one turns out to have its sequence.
+            // A message in a recovery's tail keeps its sequence without being observed again, unless another message
+            // turns out to have that sequence.
             let in_tail = message
                 .tail_sequence
                 .filter(|it| !self.by_sequence.contains_key(it));

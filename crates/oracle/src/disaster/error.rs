@@ -1,29 +1,29 @@
-//! Why a drill could not go on.
+//! Errors that abort a disaster drill.
 
 use ordo_client::ConfigError;
 
 use crate::name::Name;
 
-/// A step of a drill that failed.
+/// Why a step of a disaster drill failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
-    /// The client library rejects the plan.
+    /// The client library rejects the plan's settings.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A step did not end within the plan's patience.
+    /// A step did not finish within the plan's timeout (`patience`).
     #[error("timed out while {step}: {last}")]
     TimedOut {
-        /// What the drill was doing.
+        /// The step that timed out, such as "stopping the senders".
         step: &'static str,
-        /// The last error or observation.
+        /// The last error or observed state before the timeout.
         last: String,
     },
-    /// A sender cannot tell from the loss report what to resend.
+    /// The restore's loss report contradicts what a sender sent, so the sender cannot tell what to resend.
     #[error("the loss report is wrong about {interface}: {text}")]
     Report {
         /// The sender's interface.
         interface: Name,
-        /// What is wrong.
+        /// A description of the contradiction.
         text: String,
     },
 }

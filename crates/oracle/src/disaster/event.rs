@@ -1,4 +1,4 @@
-//! What the clients of a drill record.
+//! The events that the clients of a disaster drill record, and the journal that collects them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,41 +8,41 @@ use uuid::Uuid;
 use super::loss::Loss;
 use crate::name::{Digest, Name};
 
-/// One observation. A drill's events are in the order in which they were recorded.
+/// One event of a disaster drill. The check reads the events in recording order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Something happened on the named interface.
+    /// An event on the named interface.
     On(Name, InterfaceEvent),
-    /// The cluster was restored. Later events are about the new one.
+    /// The cluster was restored or recovered, with this loss report. Later events concern the new cluster.
     Restored(Loss),
 }
 
-/// An observation about one interface.
+/// A drill event that concerns one interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum InterfaceEvent {
-    /// A sender is about to send a message for the first time, as its `number`-th. `digest` is that of the payload
-    /// after all stages.
+    /// A sender is about to send its `number`th message for the first time. `digest` is the digest that the payload
+    /// must have after all stages.
     Sent {
         message_id: Uuid,
         sender: Name,
         number: u64,
         digest: Digest,
     },
-    /// The cluster accepted a message, or with `duplicate` knew it already.
+    /// The cluster accepted a message. `duplicate` is true if the cluster already had it.
     Accepted {
         message_id: Uuid,
         sequence: u64,
         duplicate: bool,
     },
-    /// A worker asked an outside system for an effect. That system acts once for each idempotency `key`.
+    /// A worker requested a side effect from a simulated outside system, which acts once per idempotency `key`.
     Worked {
         message_id: Uuid,
         sequence: u64,
         stage: Name,
         key: Uuid,
     },
-    /// The receiver got a delivery, and `stored` it unless its stored position covered it.
+    /// The receiver got a delivery. `stored` is false if the receiver's stored position identified it as a repeat.
     Delivered {
         message_id: Uuid,
         incarnation: u32,
@@ -51,24 +51,25 @@ pub enum InterfaceEvent {
         digest: Digest,
         stored: bool,
     },
-    /// Everything through `sequence` is in the backup or the archive.
+    /// All messages up to and including `sequence` are in the backup or the log archive.
     Archived { sequence: u64 },
-    /// The operator looked at the restored interface, after the receiver had presented its position and before any
-    /// release. `held` stands for both ingest and delivery. `ahead` is the position for which the destination is held.
+    /// The operator read the restored interface, after the receiver had presented its position and before ending any
+    /// restore hold. `held` is true if both ingest and delivery are held. `ahead` is the receiver's position that
+    /// caused a position hold, if any.
     Inspected {
         last_sequence: u64,
         held: bool,
         ahead: Option<u64>,
     },
-    /// The operator is about to release ingest.
+    /// The operator is about to end the restore hold on ingest.
     ReleasingIngest,
-    /// The operator said that the receiver has everything through `sequence`.
+    /// The operator told the cluster that the receiver has all messages up to and including `sequence`.
     MarkedReceived { sequence: u64 },
-    /// The operator is about to release delivery.
+    /// The operator is about to end the restore hold on delivery.
     ReleasingDelivery,
 }
 
-/// The highest sequences of an interface in the current incarnation.
+/// The highest sequences of one interface that were accepted, assigned and delivered since the latest restore.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sequences {
     pub(super) accepted: u64,
@@ -76,7 +77,7 @@ pub(super) struct Sequences {
     pub(super) delivered: u64,
 }
 
-/// The highest sequences of all interfaces.
+/// The highest accepted, assigned and delivered sequences, keyed by interface name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress(BTreeMap<Name, Sequences>);
 
@@ -86,7 +87,7 @@ impl Progress {
     }
 }
 
-/// The events so far. Clones share them.
+/// The drill's recorded events, and the progress derived from them. Clones share the same journal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal(Arc<Mutex<(Vec<Event>, Progress)>>);
 

@@ -1,14 +1,14 @@
-//! The part of a loss report that a drill reads. The fields have the names of `ordo restore -o json`.
+//! The fields of a restore's loss report that a drill needs. Their names match the output of `ordo restore -o json`.
 
 use serde::Deserialize;
 use uuid::Uuid;
 
 use crate::name::Name;
 
-/// What a restore or a recovery has kept.
+/// The loss report of a restore or a recovery, which says up to which point each interface was kept.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Loss {
-    /// The incarnation that was restored.
+    /// The incarnation of the cluster whose data was restored.
     pub old_incarnation: u32,
     /// The incarnation of the new cluster.
     pub incarnation: u32,
@@ -16,29 +16,29 @@ pub struct Loss {
     pub interfaces: Vec<InterfaceLoss>,
 }
 
-/// What was kept of one interface.
+/// The part of a loss report that says which messages of one interface were kept.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct InterfaceLoss {
     /// The interface's name.
     pub name: Name,
-    /// Later sequences are lost.
+    /// The last sequence that was kept. Later sequences are lost.
     pub last_sequence: u64,
-    /// Later sequences may have been other messages in the old cluster.
+    /// The last sequence that certainly refers to the same message in the old and the new cluster.
     pub shared_sequence: u64,
-    /// The release watermark at the last entry that was known to be committed.
+    /// The watermark at the last log entry that was known to be committed.
     pub branch_point: u64,
-    /// The id of the message with the last sequence.
+    /// Id of the message at `last_sequence`; `None` if no message was kept.
     pub last_message_id: Option<Uuid>,
-    /// The producers that number their messages.
+    /// The last kept number of each producer that uses producer sequences.
     pub producers: Vec<ProducerLoss>,
 }
 
-/// What was kept of one numbered producer.
+/// The part of a loss report that says which messages of one numbering producer were kept.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct ProducerLoss {
     /// The producer's name.
     pub name: Name,
-    /// Later numbers are lost.
+    /// The last producer sequence that was kept. Later ones are lost.
     pub last_number: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The operator's procedure after a restore.
+//! The procedure by which a drill's operator returns a restored cluster to service.
 
 use ordo_client::proto::{ReceiverAhead, ReleaseInterfacesRequest};
 
@@ -7,20 +7,22 @@ use super::{Drill, DrillError, Loss, retry, within};
 use crate::name::Name;
 
 impl Drill {
-    /// Puts a restored cluster into service: stops the senders, waits for the receivers' positions, releases ingest,
-    /// resends, decides for the receivers that are ahead, and releases delivery. Then the load goes on.
+    /// Returns a restored cluster to service. Stops the senders, waits for the receivers to present their positions,
+    /// and ends the ingest hold. Then resends the lost messages, resolves the position holds, ends the delivery hold,
+    /// and restarts the senders.
     ///
     /// # Errors
-    /// A step takes too long, or the report does not fit what was sent.
+    /// A step times out, or the loss report contradicts what was sent.
     pub async fn release(&mut self, loss: &Loss) -> Result<(), DrillError> {
         let mut senders = self.stop_senders().await?;
         let mut decisions = Vec::new();
         for sender in &mut senders {
-            // The check sees it if this is accepted.
+            // Try to send while ingest is held. If the cluster accepts the message, the check reports a violation.
             within(&self.plan, "sending while held", sender.send_next()).await?;
             sender.rewind(loss)?;
             if let Some(ahead) = self.inspect(&sender.interface).await? {
-                // Resent messages get their old sequences unless others overtake them.
+                // Resent messages regain their old sequences, so the receiver's whole position is valid. If new
+                // messages overtake them, only the part that the cluster can vouch for (`through_sequence`) is valid.
                 let through = if sender.is_overtaken {
                     ahead.through_sequence
                 } else {
@@ -31,7 +33,8 @@ impl Drill {
         }
         self.release_all(InterfaceEvent::ReleasingIngest).await?;
         let senders = self.catch_up(senders).await?;
-        // Reports on lost messages arrive now that their sequences belong to others.
+        // Let the withheld reports on lost messages arrive now, when their sequences are in use again. The cluster must
+        // refuse them.
         self.resume_work();
         for (name, sequence) in decisions {
             let mark = || self.admin.mark_received(&name, "", sequence);
@@ -39,14 +42,15 @@ impl Drill {
             let marked = InterfaceEvent::MarkedReceived { sequence };
             self.journal.record(&name, marked);
         }
-        // Their old positions must not hold the destinations again.
+        // Make receivers present their old positions again, which must not cause a second position hold.
         self.restart_receivers();
         self.release_all(InterfaceEvent::ReleasingDelivery).await?;
         self.start_senders(senders);
         Ok(())
     }
 
-    /// Waits until the receiver has a grant, and so has presented its position.
+    /// Waits until the receiver has a grant, and thus has presented its position. Records the interface's state, and
+    /// returns the position hold, if there is one.
     async fn inspect(&self, name: &Name) -> Result<Option<ReceiverAhead>, DrillError> {
         let interface = retry(&self.plan, "waiting for a receiver", || async {
             let interface = self.interface(name).await?;

@@ -1,4 +1,4 @@
-//! A receiver that stores the position of each message with it.
+//! The drill's receiver, which deduplicates by storing each message's position together with the message.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,8 +10,8 @@ use super::RETRY_PAUSE;
 use super::event::{InterfaceEvent, Journal};
 use crate::name::{Digest, Name};
 
-/// Receives forever. It subscribes again with its stored position when the cluster ends its subscription, and at each
-/// change of `restarts`.
+/// Receives and acknowledges deliveries forever. Resubscribes with the stored position whenever the cluster ends the
+/// subscription or `restarts` signals.
 pub(super) async fn receive(
     cluster: Cluster,
     journal: Journal,
@@ -45,7 +45,8 @@ pub(super) async fn receive(
     }
 }
 
-/// Stores a delivery unless it is a repeat. Sequences of different incarnations cannot be compared.
+/// Advances the stored position `last` unless the delivery is a repeat, and returns the event to record. A delivery
+/// from another incarnation is never a repeat, because sequences are not comparable across incarnations.
 fn store(delivery: &Delivery, last: &mut Option<Position>) -> InterfaceEvent {
     let position = delivery.position();
     let is_repeat = last.is_some_and(|last| {

@@ -1,4 +1,5 @@
-//! A producer that remembers what it has sent, and resends from the point that a loss report names.
+//! The drill's producer, which remembers every sent message, and after a restore resends from the point that the loss
+//! report names.
 
 use std::time::Duration;
 
@@ -16,12 +17,13 @@ use super::{DrillError, DrillPlan, Loss, RETRY_PAUSE, STAGES, worker};
 use crate::actors::{about, paused, sub_seed};
 use crate::name::{Digest, Name};
 
-/// The name under which a sender numbers its messages.
+/// The producer name used for producer sequences.
 const PRODUCER: &str = "sender";
-/// Messages that a numbering sender has in flight. Others have one, because nothing else keeps their order when a
-/// message is refused.
+/// Number of messages in flight for a sender that uses producer sequences. Other senders have only one in flight,
+/// because nothing else would keep their order after a refusal.
 const BATCH: usize = 8;
-/// New messages that overtake the resent ones, so that the lost sequences get other messages.
+/// Number of new messages that are sent ahead of the resent ones, so that lost sequences are reused for different
+/// messages.
 const OVERTAKING: u64 = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,11 +32,11 @@ struct Outgoing {
     producer_sequence: Option<u64>,
 }
 
-/// The sender of one interface.
+/// The producer for one drill interface.
 #[derive(Debug)]
 pub(super) struct Sender {
     pub(super) interface: Name,
-    /// After a restore, new messages are sent before the lost ones.
+    /// True if, after a restore, the sender sends new messages before it resends the lost ones.
     pub(super) is_overtaken: bool,
     is_numbered: bool,
     producer: Producer,
@@ -42,9 +44,9 @@ pub(super) struct Sender {
     random: StdRng,
     pace: Duration,
     payload_bytes: usize,
-    /// All messages, in the order in which the cluster is to accept them.
+    /// All messages created so far, in the order in which the cluster must accept them.
     messages: Vec<Outgoing>,
-    /// The number of those that are accepted.
+    /// Number of messages at the start of `messages` that the cluster has accepted.
     accepted: usize,
     last_number: u64,
 }
@@ -57,7 +59,8 @@ impl Sender {
         index: usize,
         interface: &Name,
     ) -> Result<Self, ConfigError> {
-        // A producer that retried by itself would send its queue ahead of the lost messages once ingest is released.
+        // Disable automatic retries. They would send queued messages ahead of the lost ones as soon as the ingest hold
+        // ends.
         let producer = cluster.producer().on_refusal(OnRefusal::GiveUp);
         Ok(Self {
             interface: interface.clone(),
@@ -74,7 +77,7 @@ impl Sender {
         })
     }
 
-    /// Sends new messages until `stop`.
+    /// Sends new messages until `stop` is cancelled, and returns the sender.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Self {
         loop {
             let pause = if self.send_next().await {
@@ -88,7 +91,7 @@ impl Sender {
         }
     }
 
-    /// Sends until every message is accepted.
+    /// Sends the messages that are not yet accepted, retrying until all are, and returns the sender.
     pub(super) async fn catch_up(mut self) -> Self {
         while self.accepted < self.messages.len() {
             if !self.send_batch().await {
@@ -98,7 +101,8 @@ impl Sender {
         self
     }
 
-    /// Sends one batch, which is new if all earlier messages are accepted. Returns false if any of it is refused.
+    /// Sends one batch: the oldest unaccepted messages, or new ones if all are accepted. Returns false if any message
+    /// of the batch is refused.
     pub(super) async fn send_next(&mut self) -> bool {
         if self.accepted == self.messages.len() {
             for _ in 0..if self.is_numbered { BATCH } else { 1 } {
@@ -111,7 +115,8 @@ impl Sender {
         self.send_batch().await
     }
 
-    /// Goes back to the last message that the report names. That one is sent too, and must be recognized.
+    /// Rewinds to the last message that the loss report says was kept. That message is resent too, and the cluster must
+    /// recognize it as a duplicate.
     pub(super) fn rewind(&mut self, loss: &Loss) -> Result<(), DrillError> {
         let kept = self.kept(loss).map_err(|text| DrillError::Report {
             interface: self.interface.clone(),
@@ -127,7 +132,8 @@ impl Sender {
         Ok(())
     }
 
-    /// Returns the number of messages that the restored cluster has.
+    /// Returns how many of this sender's messages the restored cluster kept, or an error if the loss report contradicts
+    /// what was sent.
     fn kept(&self, loss: &Loss) -> Result<usize, String> {
         let loss = loss.of(&self.interface).ok_or("it is missing")?;
         let kept = match loss.last_message_id {
@@ -185,7 +191,8 @@ impl Sender {
         !accepted.contains(&false)
     }
 
-    /// Queues a message immediately. The future returns true if it is accepted.
+    /// Queues a message immediately, before the future is polled, which preserves the sending order. The future
+    /// resolves to true if the message is accepted.
     fn send(&self, outgoing: Outgoing) -> impl Future<Output = bool> {
         let message_id = outgoing.message_id;
         let mut message = Message::new(self.payload(message_id)).with_id(message_id);

@@ -1,5 +1,5 @@
-//! A worker with an outside effect. Its output contains its input, so a report that lands on another message shows at
-//! the receiver.
+//! The drill's worker, which records a simulated side effect for each assignment. Each stage's output contains its
+//! input, so the receiver can detect a report that was applied to the wrong message.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use super::event::{InterfaceEvent, Journal};
 use super::{DrillPlan, STAGES};
 use crate::actors::{about, sub_seed};
 
-/// High enough that held assignments of one interface leave credits for the others.
+/// Maximum number of concurrent assignments. High enough that one interface's withheld reports cannot use up the
+/// credits for the others.
 const CONCURRENCY: u32 = 10_000;
 
-/// Starts a worker for all stages, which reports nothing while `held` is true.
+/// Starts a worker for all drill stages. The worker withholds its reports while `held` is true.
 pub(super) fn start(
     cluster: &Cluster,
     journal: &Journal,
@@ -39,7 +40,7 @@ pub(super) fn start(
     builder.start()
 }
 
-/// The payload after a stage.
+/// Returns the payload that `stage` produces from `input`.
 pub(super) fn output(input: &[u8], stage: &str) -> Bytes {
     [input, b" ", stage.as_bytes()].concat().into()
 }
@@ -58,7 +59,7 @@ async fn work(
     };
     journal.record(&assignment.interface().into(), effect);
     tokio::time::sleep(time).await;
-    // An error means that the drill is over.
+    // The wait fails only if the drill has been dropped.
     let _ = held.wait_for(|held| !held).await;
     Outcome::complete_with(output(assignment.payload(), assignment.stage()))
 }

@@ -1,4 +1,5 @@
-//! Histories as files: a line that names the format, then one event per line, as JSON.
+//! The file format of histories: JSON lines, with a header line that gives the format version and then one event per
+//! line.
 
 use std::io::{BufRead, Write};
 
@@ -16,15 +17,15 @@ pub enum HistoryError {
     /// Reading or writing failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// The first line does not name a history of this version.
+    /// The first line is not the header of a history in this format version.
     #[error("not a history of version {FORMAT_VERSION}")]
     Format,
-    /// A line is not an event.
+    /// A line can't be parsed as an event.
     #[error("line {line}: {error}")]
     Line {
-        /// Number of the line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Error in the line.
+        /// The JSON parse error.
         error: serde_json::Error,
     },
 }
@@ -35,7 +36,7 @@ struct Head {
 }
 
 impl History {
-    /// Writes the history: a line that names the format, then one event per line, as JSON.
+    /// Writes the history as JSON lines: a header with the format version, then one event per line.
     ///
     /// # Errors
     /// Writing fails.

@@ -1,4 +1,4 @@
-//! Converts the protocol's messages to the types of a history.
+//! Converts protobuf messages to the types that a history records.
 
 use ordo_client::proto;
 
@@ -9,7 +9,8 @@ use super::{
 use crate::name::Digest;
 
 impl InterfaceShape {
-    /// Reads the shape from the answer to an interface's creation, with defaults filled in.
+    /// Extracts the settings that the checks need from an interface as the cluster returns it, with the defaults filled
+    /// in.
     #[must_use]
     pub fn of(interface: &proto::Interface) -> Self {
         let config = interface.config.clone().unwrap_or_default();
@@ -37,7 +38,8 @@ impl InterfaceShape {
     }
 }
 
-/// Milliseconds for which a failure holds what is behind it.
+/// Returns how long a failure holds later messages under this policy, in milliseconds: 0 for no hold, and `u64::MAX`
+/// for a hold without expiry.
 fn hold_ms(policy: Option<proto::FailurePolicy>) -> u64 {
     let policy = policy.unwrap_or_default();
     match policy.action() {
@@ -50,7 +52,8 @@ fn hold_ms(policy: Option<proto::FailurePolicy>) -> u64 {
 }
 
 impl Traits {
-    /// The traits of a message; `None` if they are those of most messages.
+    /// Collects a message's origin, resend source and key. Returns `None` for the common case: a message without a key
+    /// that is neither a copy nor a resend.
     #[must_use]
     pub fn of(sequence: u64, origin: u64, resend_of: u64, key: &[u8]) -> Option<Self> {
         let key = (!key.is_empty()).then(|| Digest::of(key));
@@ -75,7 +78,7 @@ impl StageShape {
 }
 
 impl InterfaceStatus {
-    /// Reads the state from the answer to a read.
+    /// Extracts the counters that the checks need from an interface as the cluster returns it.
     #[must_use]
     pub fn of(interface: &proto::Interface) -> Self {
         let destinations = interface.destinations.iter().map(|destination| {

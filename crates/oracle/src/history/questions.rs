@@ -1,4 +1,5 @@
-//! What a cluster answers to people's questions: what became of messages, where they all are, and what operators did.
+//! The history's types for the results of queries: watch events, accounts of an interface's sequences, and the audit
+//! trail.
 
 use ordo_client::proto;
 use serde::{Deserialize, Serialize};
@@ -8,53 +9,53 @@ use uuid::Uuid;
 use super::SkipCause;
 use crate::name::Name;
 
-/// SHA-256 over an audit row and the hash of the one before it.
+/// The SHA-256 of an audit row and the previous row's hash.
 pub type AuditHash = [u8; 32];
 
-/// What a watch tells of a message.
+/// An event from the cluster's watch stream, which reports what happened to a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchEvent {
-    /// Cursor to go on after.
+    /// The cursor with which a watch can resume after this event.
     pub cursor: String,
-    /// The destination; `None` for all of them.
+    /// The destination that the event concerns; `None` if it concerns all destinations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destination: Option<Name>,
     /// Sequence of the message.
     pub sequence: u64,
-    /// What became of it.
+    /// What happened to the message.
     pub kind: WatchKind,
     /// Reason for a skip or a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<SkipCause>,
-    /// First sequence of the message and of everything made from it.
+    /// The message's first sequence, shared by all copies.
     pub origin: u64,
-    /// Id under which its producer sent it.
+    /// The id under which the producer sent the message.
     pub message_id: Uuid,
-    /// Something that is kept may still be delivered in its place.
+    /// True if the message may still be delivered later, because a dead letter or a copy of it exists.
     pub may_come: bool,
 }
 
-/// What may become of a message.
+/// The kinds of event that a watch reports for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatchKind {
-    /// The destination acknowledged it.
+    /// The destination acknowledged the message.
     Delivered,
-    /// The destination is past it, and did not get it.
+    /// The destination's checkpoint passed the message without a successful delivery.
     Skipped,
-    /// An operator cancelled it.
+    /// An operator cancelled the message.
     Cancelled,
-    /// It failed in a stage.
+    /// The message failed in a stage.
     Failed,
-    /// What is behind it waits for an operator.
+    /// The message and those behind it are held until an operator decides.
     Held,
-    /// An operator discarded its dead letter.
+    /// An operator discarded the message's dead letter.
     Discarded,
-    /// A kind that this crate does not know.
+    /// An event kind that this crate does not know.
     Unknown,
 }
 
-/// What became of an interface's sequences for one destination, as the cluster counts them.
+/// The cluster's counts of an interface's sequences at one destination, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     missing_docs,
@@ -72,44 +73,45 @@ pub struct Account {
     pub unreleased: u64,
 }
 
-/// What operators did, as the cluster keeps it.
+/// The cluster's audit trail of operator actions: a hash chain of rows, of which the oldest may have expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditTrail {
-    /// Number of the last row that is no longer kept; 0 for none.
+    /// Number of the last expired row, at which the retained chain starts; 0 if no row has expired.
     pub anchor_number: u64,
-    /// Hash of that row.
+    /// Hash of the row `anchor_number`.
     pub anchor_hash: AuditHash,
-    /// Number of the last row there is.
+    /// Number of the newest row.
     pub last_number: u64,
-    /// Hash of that row.
+    /// Hash of the newest row.
     pub last_hash: AuditHash,
-    /// The rows that are kept, oldest first.
+    /// The retained rows, oldest first.
     pub rows: Vec<AuditRow>,
 }
 
-/// An operator's action that changed something.
+/// One row of the audit trail, which records an operator action that changed something.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRow {
-    /// Number of the row, from 1.
+    /// The row number, starting at 1.
     pub number: u64,
-    /// Milliseconds since 1970 (UTC).
+    /// Time of the action, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// User or program that asked for it, by its own word.
+    /// Who requested the action: the caller's identity, a part of Ordo (`system:`), or the name that a caller without
+    /// credentials gave.
     pub actor: String,
-    /// Its reason.
+    /// The reason that the caller gave for the action.
     pub why: String,
-    /// The action, in a word.
+    /// The name of the action, such as `redrive`.
     pub action: String,
-    /// The interface; empty for the cluster.
+    /// The affected interface; empty for an action on the whole cluster.
     pub interface: Name,
-    /// What it was done to, and what came of it.
+    /// Text that describes the target and the result of the action.
     pub detail: String,
-    /// Hash of this row and of all before it.
+    /// Hash of this row and the previous row's hash, which chains it to all earlier rows.
     pub hash: AuditHash,
 }
 
 impl WatchEvent {
-    /// Reads an event of a watch.
+    /// Converts a watch event from its protobuf form.
     #[must_use]
     pub fn of(event: &proto::WatchEvent) -> Self {
         let reason = event.reason();
@@ -125,8 +127,8 @@ impl WatchEvent {
         }
     }
 
-    /// For an event that says how a message ended for a destination: the destination, and why the message was skipped if
-    /// it was.
+    /// If the event is a message's final outcome at one destination, returns that destination and the skip cause, which
+    /// is `None` for a delivery.
     #[must_use]
     pub fn outcome(&self) -> Option<(&Name, Option<SkipCause>)> {
         let destination = self.destination.as_ref()?;
@@ -157,7 +159,7 @@ impl From<proto::WatchEventKind> for WatchKind {
 }
 
 impl Account {
-    /// Adds the next part of an account.
+    /// Adds the counts from one page of the cluster's response.
     pub(crate) fn add(&mut self, part: &proto::DestinationAccount) {
         self.delivered += part.delivered;
         self.failed += part.failed;
@@ -170,13 +172,13 @@ impl Account {
         self.unreleased += part.unreleased;
     }
 
-    /// Number of messages that ended at the destination.
+    /// Returns the number of sequences that were delivered or skipped at the destination.
     pub(crate) const fn ended(&self) -> u64 {
         let skipped = self.failed + self.refused + self.filtered + self.cancelled + self.parked;
         self.delivered + skipped
     }
 
-    /// Counts a message that was delivered, or skipped for a cause.
+    /// Counts one message: as delivered if `skipped` is `None`, and otherwise under its skip cause.
     pub(crate) fn count(&mut self, skipped: Option<SkipCause>) {
         let counter = match skipped {
             None => &mut self.delivered,
@@ -191,7 +193,7 @@ impl Account {
 }
 
 impl AuditTrail {
-    /// Takes one page of the rows; each begins behind the last row of the one before.
+    /// Appends one page of audit rows. Pages must be added in order.
     pub(crate) fn add(&mut self, page: &proto::ListAuditRowsResponse) {
         if self.rows.is_empty() {
             self.anchor_number = page.anchor_number;
@@ -202,7 +204,7 @@ impl AuditTrail {
         self.rows.extend(page.rows.iter().map(AuditRow::of));
     }
 
-    /// The first place where the rows are no chain, in words.
+    /// Verifies the row numbers and the hash chain, and returns a description of the first break, if any.
     #[must_use]
     pub fn first_break(&self) -> Option<String> {
         let mut number = self.anchor_number;
@@ -243,7 +245,7 @@ impl AuditRow {
         }
     }
 
-    /// The hash that the row has to have behind one with the hash `before`, as the protocol defines it.
+    /// Computes the hash that this row must have if the previous row's hash is `before`, as the protocol defines it.
     #[must_use]
     pub fn hash_after(&self, before: &AuditHash) -> AuditHash {
         let mut hash = Sha256::new();
@@ -265,7 +267,7 @@ impl AuditRow {
     }
 }
 
-/// Reads a hash; one of another length becomes zeros, which no row has.
+/// Converts bytes to a hash. Bytes of the wrong length give all zeros, which matches no valid row.
 fn hash_of(bytes: &[u8]) -> AuditHash {
     bytes.try_into().unwrap_or_default()
 }

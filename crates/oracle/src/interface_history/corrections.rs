@@ -1,4 +1,5 @@
-//! Calls that handed over a correction.
+//! Identifies corrections: sends that reuse the id of a discarded dead letter with a new payload, and so become new
+//! messages with derived ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +9,10 @@ use super::{InterfaceHistory, Operate, Send};
 use crate::history::{Content, OperatorAction};
 
 impl InterfaceHistory<'_> {
-    /// Gives the calls that made a correction the id under which everybody but its producer sees it.
+    /// Sets the `message_id` of each send that was a correction to the derived id that other actors see.
     ///
-    /// After a dead letter was discarded, another payload under its id is a message of its own (guarantee 4), whose id is
-    /// made of that one and a count.
+    /// After a dead letter is discarded, a different payload under the same id is accepted as a new message (guarantee
+    /// 4). The new message's id is derived from the old id and a counter.
     pub(super) fn name_corrections(&mut self, derived_max: u64) {
         let Some(since) = self.first_discard() else {
             return;
@@ -37,8 +38,8 @@ impl InterfaceHistory<'_> {
         }
     }
 
-    /// Gives `id` to the calls under `sent_as` that were answered with this sequence. If none was, those without an
-    /// answer may have made it.
+    /// Assigns `id` to the sends of `sent_as` that were accepted with this sequence. If there are none, lists the sends
+    /// with an unknown outcome as the possible sources of `id`.
     fn name_calls(&mut self, sequence: u64, sent_as: &Uuid, id: Uuid) {
         let calls = self.calls_of(sent_as).to_vec();
         let (here, others): (Vec<usize>, Vec<usize>) = calls.into_iter().partition(|call| {
@@ -57,8 +58,9 @@ impl InterfaceHistory<'_> {
         }
     }
 
-    /// Gives ids to corrections that nobody but their producer saw: accepted with another payload than the `first`
-    /// message of that id, or than the lowest sequence.
+    /// Assigns placeholder ids to corrections that only their producer observed. These are sends that were accepted
+    /// with a different sequence and payload than the original message, which is at `first` or at the lowest accepted
+    /// sequence.
     fn name_unseen(
         &mut self,
         sent_as: &Uuid,
@@ -85,7 +87,8 @@ impl InterfaceHistory<'_> {
         }
     }
 
-    /// True if a call without an answer may have made a correction.
+    /// Returns true if the send has an unknown outcome and may have been accepted as a correction of a discarded
+    /// message.
     #[must_use]
     pub fn may_correct(&self, send: &Send<'_>) -> bool {
         let others = self.calls_of(&send.message_id).iter();
@@ -95,7 +98,7 @@ impl InterfaceHistory<'_> {
             && others.any(|digest| digest != send.digest)
     }
 
-    /// Largest number of ids that the interface may have derived from others.
+    /// Returns an upper bound on the number of ids that the interface has derived for copies and corrections.
     pub(super) fn derived_max(&self) -> u64 {
         let corrections = match self.first_discard() {
             None => 0,
@@ -106,7 +109,7 @@ impl InterfaceHistory<'_> {
         };
         let in_blocks = match self.block_messages() {
             0 => 0,
-            // Each message of a block has a sequence.
+            // Each copy has its own sequence, so the highest sequence bounds the number of bulk copies.
             _ => self.highest_seen(),
         };
         (self.tail_redrives().count() + corrections) as u64 + in_blocks
@@ -134,7 +137,8 @@ impl InterfaceHistory<'_> {
         several.map(|(id, _)| *id).collect()
     }
 
-    /// Ids that were seen by others than producers, without those of redrives.
+    /// Returns the message id of each sequence that an actor other than a producer observed, excluding redrives and
+    /// other copies.
     fn seen_by_others(&self) -> BTreeMap<u64, Uuid> {
         let assigned = self.assigned.iter().map(|a| (a.sequence, a.message_id));
         let delivered = self.delivered.iter().map(|d| (d.sequence, d.message_id));
@@ -150,7 +154,7 @@ impl InterfaceHistory<'_> {
             Content::Skip { .. } => (d.sequence, 0),
         });
         let messages = self.messages.iter().map(|m| (m.sequence, m.redrive_of));
-        // One that was redriven in place is its own.
+        // A message that was redriven in place has its own sequence as `redrive_of`, and is not a copy.
         let redrives = delivered.chain(messages);
         let redrives = redrives.filter(|(sequence, of)| *of > 0 && of != sequence);
         let redrives = redrives.map(|(sequence, _)| sequence);

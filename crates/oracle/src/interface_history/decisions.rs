@@ -1,4 +1,4 @@
-//! What operators decided, and the messages that were made from others by it.
+//! Queries about operators' actions, and about the copies of messages that those actions appended.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::history::{Content, OperateResult, OperatorAction, SkipCause};
 use crate::name::{Digest, Name};
 
 impl InterfaceHistory<'_> {
-    /// First sequence of the message and of everything made from it; `None` if nobody saw it.
+    /// Returns the origin of the message at `sequence`, or `None` if the history does not show it.
     #[must_use]
     pub fn origin(&self, sequence: u64) -> Option<u64> {
         match self.traits.get(&sequence) {
@@ -21,34 +21,34 @@ impl InterfaceHistory<'_> {
         }
     }
 
-    /// Digest of a message's key, if it is known to have one.
+    /// Returns the digest of the message's key, if the message is known to have one.
     #[must_use]
     pub fn key(&self, sequence: u64) -> Option<Digest> {
         self.traits.get(&sequence)?.key
     }
 
-    /// True if a message sends a delivered one once more.
+    /// Returns true if the message at `sequence` is known to be a resend of a delivered message.
     #[must_use]
     pub fn is_resent(&self, sequence: u64) -> bool {
         let mut seen = self.descriptions.iter();
         seen.any(|it| it.sequence == sequence && it.traits.resend_of > 0)
     }
 
-    /// Sequences that are known to be of messages made from others.
+    /// Returns the sequences that are known to be copies, because their origin is a different sequence.
     pub fn made(&self) -> impl Iterator<Item = u64> + '_ {
         let made = self.traits.iter();
         let made = made.filter(|(sequence, traits)| traits.origin != **sequence);
         made.map(|(sequence, _)| *sequence)
     }
 
-    /// True if a sequence is known to be of a message made from another one.
+    /// Returns true if the message at `sequence` is known to be a copy.
     #[must_use]
     pub fn is_made(&self, sequence: u64) -> bool {
         let traits = self.traits.get(&sequence);
         traits.is_some_and(|traits| traits.origin != sequence)
     }
 
-    /// True if a later sequence is of a message made from this one, or from what this one was made from.
+    /// Returns true if a later sequence has the same origin as this message, or if the origin is unknown.
     #[must_use]
     pub fn came_again(&self, sequence: u64) -> bool {
         let Some(origin) = self.origin(sequence) else {
@@ -58,7 +58,7 @@ impl InterfaceHistory<'_> {
         later.any(|(_, traits)| traits.origin == origin)
     }
 
-    /// True if a worker may have given this message, or what it was made from, another key.
+    /// Returns true if a worker may have changed the key of this message or of another message with the same origin.
     #[must_use]
     pub fn may_change_its_key(&self, sequence: u64) -> bool {
         let origin = self.origin(sequence);
@@ -66,8 +66,8 @@ impl InterfaceHistory<'_> {
         keyed.any(|keyed| *keyed == sequence || self.origin(*keyed) == origin)
     }
 
-    /// True if a worker may have given this message its key only after it came again: later ones of that key can be
-    /// ahead of it by then.
+    /// Returns true if a worker may have changed the key of a copy with this message's origin. Later messages with the
+    /// new key may then already be ahead of that copy.
     #[must_use]
     pub fn may_get_its_key_late(&self, sequence: u64) -> bool {
         let origin = self.origin(sequence);
@@ -75,7 +75,8 @@ impl InterfaceHistory<'_> {
         again.any(|keyed| self.origin(*keyed) == origin)
     }
 
-    /// Messages with a key as they were sent: each sequence of a destination and key once, in order, with the event.
+    /// Returns the deliveries of messages that have a key, as a map from `((destination, key), sequence)` to the event
+    /// index of the last such delivery. Skip markers are left out.
     #[must_use]
     pub fn keyed_deliveries(&self) -> BTreeMap<((&Name, Digest), u64), usize> {
         let messages = self.delivered.iter().filter_map(|delivered| {
@@ -90,10 +91,12 @@ impl InterfaceHistory<'_> {
         messages.collect()
     }
 
-    /// Number of messages that may have come again in blocks, or by themselves behind one.
+    /// Returns an upper bound on the number of copies appended by bulk redrives, resends, reprocessing and the end of
+    /// key holds. Returns `u64::MAX` if no bound is known.
     #[must_use]
     pub fn block_messages(&self) -> u64 {
-        // Where keys are held, a message comes again by itself behind an earlier one of its key that did.
+        // With key holds, the cluster also requeues messages on its own, to keep them behind an earlier copy with the
+        // same key. No response counts those.
         let mut destinations = self.shape.destinations.iter();
         let holds_keys = self.shape.failures.hold_key || destinations.any(|it| it.hold_key);
         let reenters = |operate: &Operate<'_>| {
@@ -128,7 +131,7 @@ impl InterfaceHistory<'_> {
         messages.fold(0, u64::saturating_add)
     }
 
-    /// True if nobody knows which dead letters were redriven together.
+    /// Returns true if a bulk redrive has an unknown outcome, so that any dead letter may have been redriven.
     #[must_use]
     pub fn redrove_unseen(&self) -> bool {
         self.operates.iter().any(|operate| {
@@ -137,7 +140,8 @@ impl InterfaceHistory<'_> {
         })
     }
 
-    /// True if nobody sent a message of this id, and nobody saw what it was made from: it may have come in a block.
+    /// Returns true if `id` may belong to a copy from a bulk operation: no producer sent the id, and no actor observed
+    /// the message's origin.
     #[must_use]
     pub fn may_be_of_a_block(&self, id: &Uuid) -> bool {
         !self.sends_of.contains_key(id) && self.block_messages() > 0 && {
@@ -146,7 +150,7 @@ impl InterfaceHistory<'_> {
         }
     }
 
-    /// Highest sequence that anybody saw.
+    /// Returns the highest sequence in any assignment, delivery or final message record.
     pub(super) fn highest_seen(&self) -> u64 {
         let assigned = self.assigned.iter().map(|assigned| assigned.sequence);
         let delivered = self.delivered.iter().map(|delivered| delivered.sequence);
@@ -155,8 +159,11 @@ impl InterfaceHistory<'_> {
         seen.max().unwrap_or_default()
     }
 
-    /// The ids of messages that were made from others, with the sequence that each was made from: an id is derived from
-    /// the old one and a count, which grows with the sequence.
+    /// Maps the id of each known copy to the sequence from which the copy was made.
+    ///
+    /// A copy's id is the UUIDv5 of its parent's id and a counter. The parent is found by trying each counter value
+    /// with each earlier message of the same origin. Counters grow with the sequence, so the search starts after the
+    /// last match.
     pub(super) fn made_of_others(&self, derived_max: u64) -> BTreeMap<Uuid, u64> {
         let mut families: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         let mut made = BTreeMap::new();
@@ -183,8 +190,8 @@ impl InterfaceHistory<'_> {
         made
     }
 
-    /// Payloads that operators may have given to a message, with the event of each, and the destination if it was for one
-    /// only.
+    /// Returns the edits that operators may have applied to a message, as (digest of the new payload, event index,
+    /// destination). The destination is `None` for an edit that applies to all.
     pub fn edits(&self, sequence: u64) -> impl Iterator<Item = (Digest, usize, Option<&Name>)> {
         let of = self
             .operates
@@ -193,7 +200,7 @@ impl InterfaceHistory<'_> {
         of.filter_map(|operate| Some((operate.action.edit()?, operate.at, operate.destination)))
     }
 
-    /// Calls that may have cancelled a message for a destination, or for all.
+    /// Returns the operator calls that may have cancelled the message, for one destination or for all.
     pub fn cancels(&self, sequence: u64) -> impl Iterator<Item = &Operate<'_>> {
         self.operates.iter().filter(move |operate| {
             let cancels = operate.action == OperatorAction::Cancel;
@@ -201,7 +208,8 @@ impl InterfaceHistory<'_> {
         })
     }
 
-    /// True if a delivery may show what operators decided for its destination alone, or a key that is held for it.
+    /// Returns true if the delivery may differ from those of other destinations, because of an edit, a cancellation or
+    /// a key hold for this destination alone.
     #[must_use]
     pub fn is_decided_apart(&self, delivered: &Delivered<'_>) -> bool {
         let is_its = |destination: Option<&Name>| destination == Some(delivered.destination);

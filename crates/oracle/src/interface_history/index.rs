@@ -1,4 +1,4 @@
-//! Sorts the events of a history by interface.
+//! Splits the events of a history by interface, and matches responses with their requests.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,15 @@ use super::{
 use crate::history::{AuditTrail, Event, EventBody, History, OperateResult, OperatorAction};
 use crate::name::Name;
 
-/// Reason why a history can't be judged.
+/// Why a history is malformed, with the index of the offending event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unreadable {
     pub(crate) at: usize,
     pub(crate) text: String,
 }
 
-/// Sorts `history` by interface.
+/// Splits `history` into one indexed history per interface. Fails if an event uses an undeclared interface, or if
+/// requests and responses do not match.
 pub(crate) fn index(history: &History) -> Result<BTreeMap<Name, InterfaceHistory<'_>>, Unreadable> {
     let mut index = Index {
         events: &history.events,
@@ -43,11 +44,12 @@ pub(crate) fn index(history: &History) -> Result<BTreeMap<Name, InterfaceHistory
 struct Index<'h> {
     events: &'h [Event],
     interfaces: BTreeMap<Name, InterfaceHistory<'h>>,
-    /// Interface of each call, and its place in that interface's lists.
+    /// For each call number, the call's interface and its index in that interface's lists.
     calls: BTreeMap<u64, (Name, Call)>,
-    /// What operators did, and the event.
+    /// The event index and content of the final audit trail, if the history has one.
     audit: Option<(usize, &'h AuditTrail)>,
-    /// See [`InterfaceHistory::is_at_latest_level`].
+    /// The event index from which the cluster is certainly at the latest feature level; see
+    /// [`InterfaceHistory::is_at_latest_level`].
     latest_level_from: usize,
 }
 
@@ -67,7 +69,8 @@ impl<'h> Index<'h> {
             .ok_or_else(|| format!("interface {interface} is used and was not declared"))
     }
 
-    /// Remembers a call, so that its answer can be assigned to it.
+    /// Registers a request, so that its response can be matched with it later. Fails if the call number was used
+    /// before.
     fn call(&mut self, call: u64, interface: &Name, kind: Call) -> Result<(), String> {
         match self.calls.insert(call, (interface.clone(), kind)) {
             None => Ok(()),
@@ -505,7 +508,7 @@ impl<'h> Index<'h> {
         Ok(())
     }
 
-    /// Gives each interface the audit rows that are about it.
+    /// Gives each interface the audit rows that concern it.
     fn share_audit(&mut self, at: usize, trail: &'h AuditTrail) {
         let mut first_break = trail.first_break();
         for (name, history) in &mut self.interfaces {

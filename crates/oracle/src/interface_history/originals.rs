@@ -1,10 +1,10 @@
-//! Messages that operators sent through the stages again from their originals.
+//! Queries about messages that operators sent through the stages again from their originals.
 
 use super::{InterfaceHistory, Operate, Report};
 use crate::history::{OperatorAction, ReportKind};
 
 impl InterfaceHistory<'_> {
-    /// Calls that may have reprocessed messages, or redriven one from its original.
+    /// Returns the operator calls that may have reprocessed messages, or redriven a message from its original.
     pub fn restarts(&self) -> impl Iterator<Item = &Operate<'_>> {
         self.operates.iter().filter(|operate| match operate.action {
             OperatorAction::Redrive { from_original, .. } => from_original && operate.may_count(),
@@ -13,7 +13,7 @@ impl InterfaceHistory<'_> {
         })
     }
 
-    /// How often a message may have gone back to the first stage under its own sequence.
+    /// Returns an upper bound on how often the message went back to the first stage while keeping its sequence.
     #[must_use]
     pub fn restarts_in_place(&self, sequence: u64) -> usize {
         let its = self.restarts().filter(|it| it.sequence == sequence);
@@ -21,7 +21,8 @@ impl InterfaceHistory<'_> {
             .count()
     }
 
-    /// True if a report filters its message, or may: it leaves out the only destination that an operator has named.
+    /// Returns true if a report may have filtered its message. Besides a `filter` report, that includes a completion
+    /// that routes a reprocessed copy away from the only destination that the operator named.
     #[must_use]
     pub fn may_filter(&self, report: &Report<'_>) -> bool {
         let ReportKind::Complete { destinations, .. } = report.kind else {

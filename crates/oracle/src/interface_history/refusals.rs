@@ -1,4 +1,4 @@
-//! What receivers refused, and what their destinations make of that.
+//! Queries about messages that receivers refused, and about how their destinations handle refusals.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +12,15 @@ impl InterfaceHistory<'_> {
         destinations.find(|destination| destination.name == *name)
     }
 
-    /// True if a refusal holds the message's key for this destination.
+    /// Returns true if the destination is configured to hold the key of a refused message.
     #[must_use]
     pub fn holds_keys(&self, destination: &Name) -> bool {
         self.destination(destination).is_some_and(|it| it.hold_key)
     }
 
-    /// True if the destination may have given a message up because consumers vanished with it. Nobody reports that, and
-    /// none of them need have seen the message: only its own history shows it.
+    /// Returns true if the destination may have given up on the message because too many consumers disappeared with it
+    /// in flight. No actor records that, or need even have seen the message, so the only evidence is the cluster's
+    /// history of the message.
     #[must_use]
     pub fn may_be_lost(&self, destination: &Name, sequence: u64) -> bool {
         let shape = self.destination(destination);
@@ -40,7 +41,8 @@ impl InterfaceHistory<'_> {
         })
     }
 
-    /// True if a receiver may have refused a message, or it may have been given up for the destination.
+    /// Returns true if the message may have failed at the destination: through a consumer's `reject` or `retry`, an
+    /// operator's action, or lost consumers.
     #[must_use]
     pub fn may_be_refused(&self, destination: &Name, sequence: u64) -> bool {
         let mut answers = self.answers.iter();
@@ -55,7 +57,8 @@ impl InterfaceHistory<'_> {
         }) || self.may_be_lost(destination, sequence)
     }
 
-    /// The messages that certainly ended as delivered, each with its destination.
+    /// Returns each (destination, sequence) that a watch reported as delivered, and that was therefore certainly
+    /// acknowledged.
     #[must_use]
     pub fn acknowledged(&self) -> BTreeSet<(&Name, u64)> {
         let watched = self.watched.iter().map(|(_, event)| *event);

@@ -1,4 +1,6 @@
-//! The operator, who repairs an incident and then meddles with the repair. Only what Ordo reports is accepted.
+//! The repair test's simulated operator, who repairs each incident and then interferes with the repair at random. An
+//! order is exempted from the check only if Ordo reported a difference or warning for it, or a call's outcome is
+//! unknown.
 
 use super::ledger::{DESTINATIONS, Fault, Order, PATIENTS};
 use super::ward::{KEPT_HOURS, POLL, Ward, insist};
@@ -30,7 +32,7 @@ pub(super) struct Analyst<'a> {
     rng: StdRng,
     hour: Duration,
     journal: &'a dyn Journal,
-    /// Numbers repairs and edits.
+    /// Counts the confirmed repairs. Provides the repair ids and the edit numbers.
     actions: u32,
 }
 
@@ -45,7 +47,7 @@ impl<'a> Analyst<'a> {
         }
     }
 
-    /// Returns when the status has no problem and nothing waits.
+    /// Injects one incident, repairs it, and returns once the status has no problem and no message is waiting.
     pub(super) async fn handle_incident(&mut self) -> Result<(), String> {
         let Ward { admin, name, .. } = self.ward;
         let first = self.ward.ledger().orders.len();
@@ -103,7 +105,8 @@ impl<'a> Analyst<'a> {
         Ok(())
     }
 
-    /// A stage that repeats what it did to an order shows no difference, so only a failure is repeated.
+    /// Replaces the stage's faults with new ones that affect only copies, as a flawed fix would. Apart from a failure,
+    /// an order never gets the same fault again, because Ordo would see no difference to report.
     fn deploy_bad_fix(&mut self) {
         let earlier = std::mem::take(&mut self.ward.ledger().faults);
         for (number, (fault, _)) in &earlier {
@@ -287,7 +290,8 @@ impl<'a> Analyst<'a> {
             sequence, origin, ..
         }) = dead_letters.choose(&mut self.rng)
         else {
-            // The failed message of a hold may have been canceled or replaced.
+            // No dead letter is left, but a key hold can outlive its failed message if that was cancelled or replaced.
+            // End such holds.
             for held in admin.all_held(name).await.unwrap_or_default() {
                 let request = ResolveKeyRequest {
                     interface: name.clone(),
@@ -424,7 +428,7 @@ impl<'a> Analyst<'a> {
         preview.ok()
     }
 
-    /// Returns false if it was refused.
+    /// Previews and then confirms a repair. Returns false if the preview fails or the repair is refused.
     async fn repair(&mut self, request: RepairMessagesRequest) -> bool {
         match self.preview(&request).await {
             Some(preview) => self.confirm(request, &preview).await,
@@ -460,7 +464,9 @@ impl<'a> Analyst<'a> {
         }
     }
 
-    /// A resend or redrive that is no repair first warns of what a repair would move or repeat.
+    /// Prepares for a plain resend or redrive, which does not keep keys in order as a repair does. Previews the
+    /// equivalent repair, and exempts the orders that the preview warns about from the check. Returns false if there is
+    /// nothing to send.
     async fn accept_plain_form(&self, request: RepairMessagesRequest) -> bool {
         let request = RepairMessagesRequest {
             repeat_later: false,
@@ -480,7 +486,9 @@ impl<'a> Analyst<'a> {
         true
     }
 
-    /// A call without an id whose outcome is unknown may take effect at any later time.
+    /// Handles the result of a plain resend or redrive. Exempts the order from the check if Ordo can't tell whether it
+    /// is out of order, or if the call's outcome is unknown: such a call has no repair id, and may take effect at any
+    /// later time.
     fn after_plain_form(&self, origin: u64, is_order_unknown: Result<bool, CallError>) {
         self.journal
             .line(format!("in the plain form: {is_order_unknown:?}"));

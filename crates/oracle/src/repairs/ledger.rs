@@ -1,4 +1,5 @@
-//! What was sent, accepted and received. It knows nothing of copies or sequences.
+//! The repair test's independent record of the orders that were sent, exempted from the check, and received. Tracks
+//! orders, not Ordo's copies.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,12 +8,12 @@ use std::ops::Range;
 pub(super) const DESTINATIONS: [&str; 2] = ["lis", "archive"];
 pub(super) const PATIENTS: u8 = 3;
 
-/// A payload.
+/// A simulated lab order, which is serialized as the message payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Order {
     pub(super) number: usize,
     pub(super) patient: u8,
-    /// Which edit this is; 0 for none.
+    /// Number of the operator's edit that produced this version; 0 if the order is unedited.
     pub(super) edit: u32,
     pub(super) is_wrong: bool,
 }
@@ -26,7 +27,7 @@ impl Order {
         serde_json::json!(self).to_string().into_bytes()
     }
 
-    /// Where a right stage sends it.
+    /// Returns the destinations to which a correct stage routes the order.
     pub(super) fn route(self) -> &'static [&'static str] {
         if self.number % 5 == 4 {
             &DESTINATIONS[..1]
@@ -36,7 +37,8 @@ impl Order {
     }
 }
 
-/// What a stage does wrong.
+/// How the stage mishandles an order: it produces wrong contents (`Maps`), rejects or filters the order, routes it
+/// wrongly, or sets a wrong key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Maps,
@@ -49,16 +51,19 @@ pub(super) enum Fault {
 #[derive(Default)]
 pub(super) struct Ledger {
     pub(super) orders: Vec<Order>,
-    /// The number of the order with each origin.
+    /// Maps each message origin to the number of its order.
     pub(super) origins: BTreeMap<u64, usize>,
-    /// The orders of the current incident.
+    /// The numbers of the orders that the current incident affects.
     pub(super) suspects: Range<usize>,
-    /// What the stage does wrong with each order now, and whether it does that only to copies.
+    /// The stage's current fault for each order number, and whether that fault affects only copies.
     pub(super) faults: BTreeMap<usize, (Fault, bool)>,
-    /// The edit that a destination has to end with.
+    /// For each (order number, destination), the number of the edit that the receiver must end up with.
     pub(super) edits: BTreeMap<(usize, String), u32>,
+    /// The (order number, destination) pairs that are exempt from the check, because the analyst accepted a difference
+    /// or a warning.
     accepted: BTreeSet<(usize, String)>,
-    /// For each destination and patient, the last version of each order, in the order in which those arrived.
+    /// The order books: for each (destination, patient), the latest version of each order, sorted by when that version
+    /// arrived.
     books: BTreeMap<(&'static str, u8), Vec<Order>>,
 }
 
@@ -79,13 +84,15 @@ impl Ledger {
         }
     }
 
-    /// For a difference that says that the result is unknown.
+    /// Exempts all orders of a destination from the check. Used when Ordo reports a difference without naming the
+    /// affected order.
     pub(super) fn accept_all(&mut self, destination: &str) {
         self.accepted
             .extend((0..self.orders.len()).map(|number| (number, destination.to_owned())));
     }
 
-    /// Returns how many entries of the books were of the current incident, and had to be right.
+    /// Checks that each order book has the expected orders, in order and with the right contents, ignoring exempt
+    /// orders. Returns how many of the checked entries belong to the current incident.
     pub(super) fn judge(&self) -> Result<usize, String> {
         let mut judged = 0;
         for destination in DESTINATIONS {

@@ -1,4 +1,4 @@
-//! One interface with its sender, its stage and its two receivers.
+//! The clients of the repair test: one interface with a producer, a worker for its single stage, and two receivers.
 
 use super::Journal;
 use super::ledger::{DESTINATIONS, Fault, Ledger, Order};
@@ -9,9 +9,9 @@ use ordo_client::{
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Hours for which records and payloads are kept.
+/// Retention period of records and payloads, in hours.
 pub(super) const KEPT_HOURS: u32 = 24;
-/// Pause before the next attempt or look.
+/// Pause before a call is retried or a condition is polled again.
 pub(super) const POLL: Duration = Duration::from_millis(20);
 
 pub(super) struct Ward {
@@ -24,7 +24,7 @@ pub(super) struct Ward {
     _worker: Worker,
 }
 
-/// Repeats a call until it succeeds. Whoever runs the ward bounds its time.
+/// Retries a call until it succeeds. There is no timeout; the enclosing test or simulation must impose one.
 pub(super) async fn insist<T>(call: impl AsyncFn() -> Result<T, CallError>) -> T {
     loop {
         if let Ok(response) = call().await {
@@ -64,7 +64,7 @@ impl Ward {
             ..Default::default()
         };
         insist(async || {
-            // The next look shows whether it exists.
+            // Ignore the result: the read below shows whether the interface exists.
             let _ = admin.create_interface(&name, config.clone()).await;
             admin.get_interface(&name).await
         })
@@ -97,7 +97,7 @@ impl Ward {
         lock(&self.ledger)
     }
 
-    /// Returns the order's origin.
+    /// Sends an order and records it in the ledger. Returns the order's sequence, which is its origin.
     pub(super) async fn send(&self, order: Order) -> Result<u64, String> {
         self.ledger().orders.push(order);
         let mut message = Message::new(order.payload());
@@ -110,7 +110,7 @@ impl Ward {
         Ok(origin)
     }
 
-    /// Files what the receivers get.
+    /// Consumes both destinations, and enters each new order in the ledger. Returns only if a subscription ends.
     pub(super) async fn receive(&self, journal: &dyn Journal) {
         let receivers = DESTINATIONS.map(|destination| {
             Box::pin(async move {
