@@ -1,4 +1,4 @@
-//! Encrypted backups and the log archive during a measurement, in a temporary directory.
+//! Sets up encrypted backups and the log archive for a benchmark run, in a temporary directory.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,15 +9,15 @@ use ordo_client::proto::BackupStatus;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-/// Time in which the nodes must confirm their repository, which they check every 10 s.
+/// Timeout for the nodes to confirm a restorable backup. They check the repository every 10 s.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// A repository, which is removed when this is dropped.
+/// A backup repository in a temporary directory, which is removed on drop.
 pub struct Backups(TempDir);
 
 impl Backups {
-    /// Creates it in a directory, or in the system's one for temporary files.
+    /// Creates the repository under the directory `within`, or under the system's temporary directory for `None`.
     pub fn create(within: Option<&Path>) -> Result<Self> {
         let within = within.map_or_else(std::env::temp_dir, Path::to_owned);
         let mut builder = tempfile::Builder::new();
@@ -27,14 +27,16 @@ impl Backups {
         Ok(Self(directory))
     }
 
-    /// The table for the nodes' configuration. Nobody keeps the private key.
+    /// Returns the `[backup]` table for the nodes' TOML configuration. The private key is discarded, because the
+    /// benchmark never reads the backups.
     pub fn table(&self) -> String {
         let to = self.0.path();
         let key = ordo_backup::generate_key().recipient;
         format!("\n[backup]\nto = {to:?}\nrecipients = [{key:?}]\n")
     }
 
-    /// Says why the backups did not work, if so: they would then have cost too little.
+    /// Waits for the nodes to confirm a restorable backup. Returns `None` if they do, and otherwise a description of
+    /// the failure. Failed backups invalidate the run, which would understate their cost.
     pub async fn problem(&self, admin: &Admin) -> Result<Option<String>> {
         let start = Instant::now();
         loop {

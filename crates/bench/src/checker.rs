@@ -1,28 +1,28 @@
-//! Checks what one interface delivers: everything, in order, and as it was sent.
+//! Checks that one interface delivers every message, in order and unchanged.
 
 use ordo_client::{Delivery, SkipReason, Uuid};
 
 use super::workload::Workload;
 
-/// One interface's deliveries so far.
+/// Checks the deliveries of one interface against the workload.
 #[derive(Debug)]
 pub struct Checker {
     interface: usize,
-    /// The last sequence that has arrived.
+    /// The sequence of the last delivery; 0 before the first.
     last: u64,
 }
 
-/// What stands in a sequence.
+/// The content of a delivery, reduced to the parts that are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrived {
-    /// A message whose payload says that it has this number.
+    /// A message, with the message number read from its payload; `None` if the payload has the wrong size.
     Message(Option<u64>),
-    /// A skip marker.
+    /// A skip marker, with the reason for skipping.
     Skip(SkipReason),
 }
 
 impl Arrived {
-    /// Reads what is checked of a delivery.
+    /// Extracts the message number or the skip reason from a delivery.
     pub fn of(delivery: &Delivery, workload: &Workload) -> Self {
         match delivery.skip_reason() {
             None => Self::Message(workload.number_in(delivery.payload())),
@@ -32,7 +32,7 @@ impl Arrived {
 }
 
 impl Checker {
-    /// Expects the first sequence of an interface.
+    /// Creates a checker for the interface with this index, which expects sequence 1 first.
     pub fn new(interface: usize) -> Self {
         Self { interface, last: 0 }
     }
@@ -40,7 +40,7 @@ impl Checker {
     /// Checks the next delivery.
     ///
     /// # Errors
-    /// It is not what has to come next; the text says what it is.
+    /// The delivery has an unexpected sequence, id, payload or skip reason. The text describes the mismatch.
     pub fn check(
         &mut self,
         workload: &Workload,
@@ -49,7 +49,7 @@ impl Checker {
         arrived: Arrived,
     ) -> Result<(), String> {
         let expected = self.last + 1;
-        // What follows is compared with this one, so that one gap is one problem.
+        // Continue from the received sequence, so that a gap is reported only once.
         self.last = sequence;
         let name = &workload.names()[self.interface];
         if sequence != expected {

@@ -1,55 +1,56 @@
-//! The cost of TLS and roles: the same workload on plaintext and on secure clusters.
+//! Measures the cost of TLS and roles by running the same workload on plaintext and on secure clusters.
 
 use ordo_format::{Card, Row};
 use serde::Serialize;
 
 use super::report::{Report, decimals, rounded};
 
-/// The result of `--tls`.
+/// The result of `ordo bench --tls`, which compares plaintext and secure clusters.
 #[derive(Debug, Serialize)]
 pub struct Comparison {
-    /// Every run was correct.
+    /// True if every run passed all checks.
     pub ok: bool,
-    /// Throughput of the secure side, divided by that of the plaintext side.
+    /// Median throughput of the secure runs, divided by that of the plaintext runs.
     throughput_ratio: Option<f64>,
-    /// The secure side's p50 minus the plaintext side's, until a message is accepted, delivered and acknowledged.
+    /// The p50 latency of the secure runs minus that of the plaintext runs. This field covers the time until a message
+    /// is accepted, and the next two the time until it is delivered and acknowledged.
     ack_p50_difference_ms: Option<f64>,
     delivery_p50_difference_ms: Option<f64>,
     e2e_p50_difference_ms: Option<f64>,
     plaintext: Figures,
     secure: Figures,
-    /// In the order in which they ran.
+    /// All runs, in execution order.
     runs: Vec<Run>,
 }
 
-/// The measurement of one cluster.
+/// One run of the TLS comparison, on either a plaintext or a secure cluster.
 #[derive(Debug, Serialize)]
 pub struct Run {
-    /// It required TLS and roles.
+    /// True if the cluster required TLS and roles.
     pub secure: bool,
     #[serde(flatten)]
     pub report: Report,
 }
 
-/// The medians over some runs.
+/// The main figures of a set of runs. Each is the median over those runs.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Figures {
-    /// Messages delivered per second; in the mode `ingest`, messages accepted.
+    /// Messages delivered per second, or with `--mode ingest`, messages accepted per second.
     msgs_s: Option<f64>,
     ack_p50_ms: Option<f64>,
     delivery_p50_ms: Option<f64>,
     e2e_p50_ms: Option<f64>,
-    /// CPU time of the nodes and this program together.
+    /// CPU time per message in microseconds, summed over the nodes and the benchmark process.
     cpu_us_per_msg: Option<f64>,
 }
 
-/// Says for each run whether it is secure. The order within a pair alternates, so that a machine that becomes slower or
-/// faster favors neither side.
+/// Yields, for each run in turn, whether to use a secure cluster. The order within a pair alternates (plaintext,
+/// secure, secure, plaintext, ...), so that a drift in the machine's speed favors neither kind.
 pub fn order(pairs: u32) -> impl Iterator<Item = bool> {
     (0..pairs).flat_map(|pair| [pair % 2 == 1, pair % 2 == 0])
 }
 
-/// The name of a side.
+/// Returns the label for secure or plaintext runs.
 pub fn side(secure: bool) -> &'static str {
     if secure { "TLS and roles" } else { "plaintext" }
 }
@@ -95,7 +96,7 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
     Some(rounded((values[(values.len() - 1) / 2] + upper) / 2.0))
 }
 
-/// A run or a median, whether it is secure, and its figures.
+/// A row of the comparison table: the run's number or "median", whether the cluster was secure, and the figures.
 #[derive(Serialize)]
 struct FiguresRow(String, bool, Figures);
 

@@ -1,4 +1,4 @@
-//! What the nodes have counted of their own work, read from their `/metrics`.
+//! Reads the nodes' counters of log entries, syncs and written bytes from their `/metrics` endpoints.
 
 use anyhow::{Context, Result, ensure};
 use axum::body::{Body, to_bytes};
@@ -10,36 +10,36 @@ use hyper_util::rt::TokioExecutor;
 
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
-/// The nodes whose counters are read.
+/// An HTTP client that scrapes the `/metrics` page of each node.
 pub struct Counters {
     client: Client<HttpConnector, Body>,
     pages: Vec<Uri>,
 }
 
-/// Sums over all nodes. `None` stands for a counter that some node does not have, because it runs an older version, or for
-/// all of them where no node was named.
+/// Counter values of all nodes, either summed or per node. A value is `None` if a node runs an older version that lacks
+/// the counter, or if no metrics address was given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Entries that were proposed.
+    /// Number of log entries proposed.
     pub entries: Option<u64>,
-    /// Commands in them.
+    /// Number of commands in the proposed log entries.
     pub commands: Option<u64>,
-    /// Writes of the log that were synced, on all nodes.
+    /// Number of log syncs, summed over all nodes.
     pub log_syncs: Option<u64>,
-    /// Bytes that each node wrote to its log and, first, to its state's tables.
+    /// Bytes that each node wrote to its log and flushed to its state tables, excluding compaction.
     pub written_bytes: Vec<Option<u64>>,
-    /// Bytes that each node wrote when it merged these tables.
+    /// Bytes that each node wrote while compacting its state tables.
     pub compaction_bytes: Vec<Option<u64>>,
 }
 
 impl Counters {
-    /// Counters of the nodes whose health and metrics are at these addresses.
+    /// Creates a scraper for the nodes with these HTTP (health and metrics) addresses.
     pub fn at(addresses: &[String]) -> Result<Self> {
         let pages = addresses.iter().map(|address| {
             let page: Uri = format!("http://{address}/metrics").parse()?;
             Ok(page)
         });
-        // A node closes a connection that is idle for long, as it is during a step.
+        // Do not pool connections: they would be idle for a whole benchmark step, and a node closes idle connections.
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_max_idle_per_host(0);
         Ok(Self {
@@ -85,7 +85,7 @@ impl Counters {
 }
 
 impl Counts {
-    /// What was counted since `before`.
+    /// Returns the increase of each counter since the reading `before`.
     pub fn since(&self, before: &Self) -> Self {
         let since = |now: Option<u64>, before: Option<u64>| {
             now.zip(before)
@@ -110,7 +110,7 @@ fn written_bytes(page: &str) -> Option<u64> {
     Some(log + value(page, "ordo_state_written_bytes_total")?)
 }
 
-/// Reads a counter without labels.
+/// Parses the value of the unlabeled counter `name` from a metrics page.
 fn value(page: &str, name: &str) -> Option<u64> {
     let mut values = page.lines().filter_map(|line| line.strip_prefix(name));
     values.find_map(|value| value.strip_prefix(' ')?.parse().ok())

@@ -1,7 +1,8 @@
-//! The producer's side: hands messages over when they are due, and measures how long their answers take.
+//! The benchmark's producer side: sends each message when it is due, and measures the time until the cluster accepts
+//! it.
 //!
-//! Messages are due whether or not earlier ones were answered. A thread of its own watches the clock, because the runtime's
-//! timers would be late by up to two milliseconds, which is as long as many an answer takes.
+//! The load is open-loop: messages fall due whether or not earlier ones have a response. A dedicated thread paces them,
+//! because tokio's timers can be up to two milliseconds late, which is as long as many responses take.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,16 +23,19 @@ use super::progress::Progress;
 use super::schedule::Schedule;
 use super::workload::{Payloads, Workload};
 
-/// Messages that are handed over before their receipts are.
+/// Maximum number of messages that are enqueued before their receipts are passed, as one batch, to the task that awaits
+/// them.
 const TOGETHER_MAX: usize = 256;
-/// The shortest pause: messages that are due within it go together, so that a high rate does not keep a core awake.
+/// Minimum sleep of the sending thread. Messages that fall due within it are sent together, so that a high rate does
+/// not keep a core spinning.
 const PAUSE_MIN: Duration = Duration::from_micros(500);
-/// The longest pause, after which the thread looks whether it is to stop.
+/// Maximum sleep of the sending thread, which bounds how late it notices a request to stop.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// The pause while too many messages are on their way.
+/// Sleep of the sending thread while the in-flight limit is reached or the producer's queue is full.
 const FULL_PAUSE: Duration = Duration::from_millis(2);
 
-/// A message that was handed over, and waits for its answer.
+/// A message that was enqueued in a producer. As a future, it resolves to the message's number and the result of the
+/// send.
 struct Sent {
     number: u64,
     receipt: Receipt,
@@ -48,38 +52,40 @@ impl Future for Sent {
     }
 }
 
-/// One step's messages on their way into the cluster. Dropping it ends the step.
+/// Handle to the thread and task that send the messages of one benchmark step. Dropping the handle stops both.
 pub struct Feed {
     answers: JoinHandle<Answers>,
     stop: DropGuard,
 }
 
-/// What was measured of the answers.
+/// Measurements of the cluster's responses to the messages sent in one step.
 #[derive(Default)]
 pub struct Answers {
-    /// Time from when a message was due until it was known to be on disk on a quorum.
+    /// Time from when each message was due until the producer learned that it was durable on a quorum.
     pub latencies: Latencies,
     /// Number of messages that were accepted.
     pub accepted: u64,
-    /// Time from the start of the step to the last answer.
+    /// Time from the start of the step until the last message was accepted.
     pub took: Duration,
 }
 
-/// Everything that the thread needs.
+/// The inputs that the sending thread needs for one step.
 pub struct Source {
-    /// Each has its part of the interfaces.
+    /// The producers. Interface `i` is served by producer `i % producers.len()`.
     pub producers: Arc<[Producer]>,
     pub workload: Arc<Workload>,
     pub schedule: Arc<Schedule>,
     pub progress: Arc<Progress>,
-    /// Most messages that may be on their way.
+    /// Maximum number of messages in flight.
     pub in_flight_max: u64,
-    /// A message is on its way until it is accepted, rather than until it is delivered.
+    /// True if a message stops counting as in flight once it is accepted (`--mode ingest`), rather than once its
+    /// delivery is acknowledged.
     pub done_when_accepted: bool,
 }
 
 impl Feed {
-    /// Begins to send the messages of the schedule. `payloads` are made ready before it begins: that takes some milliseconds.
+    /// Starts sending the scheduled messages. The caller creates `payloads` before the schedule's clock starts, because
+    /// that takes several milliseconds.
     pub fn start(source: Source, mut payloads: Payloads) -> Result<Self> {
         let stop = CancellationToken::new();
         let (sent, receipts) = mpsc::unbounded_channel();
@@ -97,7 +103,8 @@ impl Feed {
         })
     }
 
-    /// Waits for the outstanding answers, unless the step is `cut` short, and returns what was measured.
+    /// Waits for the outstanding responses and returns the measurements. If `cut` is true, stops at once instead of
+    /// waiting.
     pub async fn end(self, cut: bool) -> Result<Answers> {
         let Self { answers, stop } = self;
         let _until_answered = (!cut).then_some(stop);
@@ -106,7 +113,8 @@ impl Feed {
 }
 
 impl Source {
-    /// Sends each message when it is due and the limit of messages in flight allows it.
+    /// Sends each scheduled message once it is due and the in-flight limit allows, and passes the receipts to `sent`.
+    /// Runs on the sending thread.
     fn send(
         &self,
         payloads: &mut Payloads,
@@ -115,7 +123,8 @@ impl Source {
     ) {
         let schedule = &self.schedule;
         let mut next = schedule.first();
-        // The payload of a message for which the producer had no room: making a large one again takes long.
+        // Keeps the payload of a message that found the producer's queue full, because a large payload is slow to
+        // generate again.
         let mut refused = None;
         while next < schedule.end() && !stop.is_cancelled() {
             let now = schedule.elapsed();
@@ -146,7 +155,7 @@ impl Source {
                 next += 1;
             }
             if !together.is_empty() {
-                // Nobody listens once the step was cut short.
+                // The receiver is gone if the step was aborted.
                 let _ = sent.send(together);
                 continue;
             }
@@ -159,7 +168,7 @@ impl Source {
         }
     }
 
-    /// Checks an answer, and counts the message.
+    /// Checks that message `number` was accepted with the expected sequence, and records its latency or the failure.
     fn answered(&self, answers: &mut Answers, number: u64, answer: Result<Accepted, SendError>) {
         let name = &self.workload.names()[self.workload.interface(number)];
         let expected = self.workload.sequence(number);
@@ -185,7 +194,7 @@ impl Source {
     }
 }
 
-/// Takes the answers as they come, until there are no more or `stop` is cancelled.
+/// Awaits the receipts and records each result, until all messages have a response or `stop` is cancelled.
 async fn collect(
     source: Arc<Source>,
     mut receipts: UnboundedReceiver<Vec<Sent>>,
@@ -204,7 +213,8 @@ async fn collect(
             },
             Some((number, answer)) = waiting.next(), if !waiting.is_empty() => {
                 source.answered(&mut answers, number, answer);
-                // Answers come many at once, and a turn of this loop costs more than they do.
+                // Responses arrive in bursts. Drain the ready ones here, because an iteration of the outer loop costs
+                // more than recording one.
                 while let Some(Some((number, answer))) = waiting.next().now_or_never() {
                     source.answered(&mut answers, number, answer);
                 }

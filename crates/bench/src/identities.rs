@@ -1,4 +1,4 @@
-//! The identities under which producers, workers and consumers call the cluster.
+//! The identities under which the benchmark's producers, workers and consumers call the cluster.
 
 use anyhow::{Context, Result};
 use ordo_cli_support::nodes::{Nodes, Security};
@@ -11,16 +11,16 @@ use super::workload::Workload;
 /// The only destination of the benchmark's interfaces.
 const DESTINATION: &str = "default";
 
-/// A client of the cluster for each role.
+/// The cluster clients for the producer, worker and consumer roles.
 pub struct Identities {
     pub producer: Cluster,
-    /// One for each stage.
+    /// One client per stage, in stage order.
     pub workers: Vec<Cluster>,
     pub consumer: Cluster,
 }
 
 impl Identities {
-    /// Uses one client for everything.
+    /// Uses the same client for all roles and stages.
     pub fn shared(cluster: &Cluster, stages: u32) -> Self {
         Self {
             producer: cluster.clone(),
@@ -29,8 +29,8 @@ impl Identities {
         }
     }
 
-    /// Creates a token for each role and stage, which is allowed nothing else; workers of chained stages may serve all
-    /// stages. The interfaces must exist.
+    /// Creates a client for each role and stage, with a new token that has only that role grant. With chained stages, a
+    /// worker's token is valid for all stages. The interfaces must already exist.
     pub async fn create(
         nodes: &Nodes,
         security: &Security,

@@ -1,4 +1,4 @@
-//! Kills the leader again and again, and measures for how long nothing is delivered.
+//! Kills the leader repeatedly, and measures the gap in deliveries after each kill.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,14 +11,15 @@ use tokio::time::{Instant, sleep};
 use super::latency::Latencies;
 use super::progress::Progress;
 
-/// Time between the return of a node and the next kill: it has caught up by then.
+/// Time from the restart of a node until the next kill, long enough for the node to catch up.
 const PAUSE: Duration = Duration::from_secs(3);
-/// Time in which what the killed node had sent still arrives. No other node leads as early as that.
+/// Time after a kill in which progress is ignored, because data that the killed leader had sent may still arrive. No
+/// new leader is elected this quickly.
 const ECHO: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// Kills the leader `times` times, and records how long it took each time until a checkpoint moved again. Never returns
-/// but with an error, since the measurement goes on.
+/// Kills and restarts the leader `times` times, and records in `standstills` the time from each kill until a checkpoint
+/// advances again. Returns only on error: after the last kill it stays pending while the measurement continues.
 pub async fn kill_leaders(
     nodes: &mut Nodes,
     cluster: &Cluster,

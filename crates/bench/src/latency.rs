@@ -1,18 +1,18 @@
-//! Latencies, in a histogram: recording one costs some nanoseconds, and 10 million take no more memory than ten.
+//! Records latencies in a histogram, at a cost of a few nanoseconds per sample and in constant memory.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// The longest latency that is distinguished from longer ones, in microseconds: an hour.
+/// Upper bound of the histogram in microseconds (one hour). Longer latencies are clamped to it.
 const LONGEST_US: u64 = 3_600_000_000;
 
-/// Latencies with a precision of three digits.
+/// A histogram of latencies in microseconds, with a precision of three significant digits.
 #[derive(Clone, Debug)]
 pub struct Latencies(Histogram<u64>);
 
-/// A summary of latencies, in milliseconds. Half of them are at most `p50_ms`, 99 in a hundred at most `p99_ms`.
+/// Percentiles and maximum of a set of latencies, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct LatencySummary {
     pub p50_ms: f64,
@@ -41,7 +41,7 @@ impl Latencies {
         self.0.len()
     }
 
-    /// Sums them up; `None` where there are none.
+    /// Returns the percentiles and the maximum, or `None` if nothing was recorded.
     pub fn summary(&self) -> Option<LatencySummary> {
         let ms = |us: u64| us as f64 / 1_000.0;
         let at = |quantile| ms(self.0.value_at_quantile(quantile));

@@ -1,8 +1,8 @@
-//! `ordo bench`: how much three nodes on this machine get done, how long it takes, and what it costs.
+//! `ordo bench`: measures the throughput, latency and resource usage of three nodes on this machine.
 //!
-//! One process is producer, workers and consumer; the nodes are processes of their own, with everything on disk. It is cheap
-//! on purpose, since it shares the machine with what it measures, and it checks every delivery: a wrong run has no figures
-//! worth having.
+//! One process acts as producer, workers and consumer. The nodes are separate processes that store everything on disk.
+//! The benchmark process is deliberately lightweight, because it shares the machine with the nodes. Every delivery is
+//! checked, because the figures of an incorrect run are worthless.
 
 mod backups;
 mod checker;
@@ -72,16 +72,16 @@ enum What {
     Limits(limits::Args),
 }
 
-/// What was measured.
+/// The result of a benchmark: a single run, a `--sweep` over rates, or a `--tls` comparison.
 enum Measured {
     Once(Report),
     Sweep(Sweep),
     Comparison(Comparison),
 }
 
-/// Measures what the arguments say, and removes everything that it has made. The exit status is 0 only if every delivery was
-/// as it had to be.
-#[inline(never)] // and boxed, so that it is compiled here: see the release profile in Cargo.toml
+/// Runs the benchmark that `args` describe, prints the report, and removes everything that the run created. The exit
+/// status is 0 only if every delivery passed the checks.
+#[inline(never)] // and boxed, so that this crate compiles it; see the release profile in Cargo.toml
 pub fn run(global: &Global, args: Args) -> LocalBoxFuture<'_, Result<ExitCode>> {
     Box::pin(measure_and_report(global, args))
 }
@@ -141,8 +141,8 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
     })
 }
 
-/// Measures plaintext and secure clusters in turn, up to the first run that is not correct. `on_a_cluster` returns a
-/// measurement and the result of [`Target::end`], and so does this.
+/// Measures plaintext and secure clusters alternately, and stops after the first run that fails. Both this function and
+/// `on_a_cluster`, which performs one run, return a measurement paired with the result of [`BenchCluster::end`].
 async fn compare(
     pairs: u32,
     bar: &ProgressBar,

@@ -1,4 +1,4 @@
-//! `ordo bench limits`: what this machine can do, whatever runs on it.
+//! `ordo bench limits`: measures the machine's raw disk, loopback and memory throughput, without any Ordo node.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -16,12 +16,12 @@ use tokio::sync::oneshot;
 use super::report::{decimals, rounded};
 use super::step::Step;
 
-/// Time for which each figure is measured.
+/// Duration of each timed measurement loop.
 const MEASURED_FOR: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
-/// Length of the file that is written to with a sync each time: that of a segment of the log.
+/// Size of the file used to measure synced writes, equal to the size of a Raft log segment.
 const SEGMENT_BYTES: usize = 64 * MIB;
-/// Bytes that are written before a single sync.
+/// Bytes that the sequential write test writes before its only sync.
 const SEQUENTIAL_BYTES: usize = 256 * MIB;
 const SMALL_BYTES: usize = 4 << 10;
 const LARGE_BYTES: usize = 256 << 10;
@@ -34,49 +34,51 @@ pub struct Args {
 }
 
 impl Args {
-    /// Measures what the arguments say.
+    /// Measures the machine's limits, using the disk of `--data-dir`.
     pub async fn measure(self) -> Result<Limits> {
         measure(self.data_dir).await
     }
 }
 
-/// What a machine can do.
+/// The measured throughput of a machine's disk, loopback network and memory.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Limits {
-    /// Appends of 4 KiB that are synced (fdatasync) one after the other, each second.
+    /// Appends of 4 KiB per second, each followed by an fdatasync.
     pub sync_4k_s: f64,
-    /// The same with 256 KiB.
+    /// Appends of 256 KiB per second, each followed by an fdatasync.
     pub sync_256k_s: f64,
-    /// Writing 256 MiB in a row, with one sync at the end.
+    /// MiB per second for a sequential write of 256 MiB with one sync at the end.
     pub write_mib_s: f64,
-    /// One TCP connection over loopback, in one direction.
+    /// MiB per second over one loopback TCP connection, in one direction.
     pub tcp_mib_s: f64,
-    /// Copying in memory, with one thread.
+    /// MiB per second for a single-threaded memory copy.
     pub memcpy_mib_s: f64,
 }
 
-/// A limit, and how much of it was used.
+/// One of the machine's limits, and how much of it a benchmark run used.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Reached {
-    /// Name of the limit.
+    /// Name of the limit, such as `sync_4k_s`.
     pub limit: &'static str,
-    /// What the machine can do.
+    /// The machine's measured maximum rate.
     pub machine: f64,
-    /// What the measurement used.
+    /// The rate that the benchmark run used, in the unit of `machine`.
     pub used: f64,
-    /// The second as a part of the first.
+    /// `used` divided by `machine`.
     pub fraction: f64,
 }
 
-/// Measures the machine, with the disk of this directory. Takes some seconds.
+/// Measures the machine's limits, using the disk of `directory` (by default the temporary directory). Takes several
+/// seconds.
 pub async fn measure(directory: Option<PathBuf>) -> Result<Limits> {
     let directory = directory.unwrap_or_else(std::env::temp_dir);
     let (sender, measured) = oneshot::channel();
-    // On a thread of its own rather than one of the runtime's: an interrupted program does not wait for its end.
+    // Use a plain thread rather than the runtime's blocking pool, so that an interrupted program can exit without
+    // waiting for the measurement.
     thread::spawn(move || {
         let limits = Limits::measure(&directory)
             .with_context(|| format!("measuring the disk of {}", directory.display()));
-        // Nobody listens after an interrupt.
+        // The receiver is gone after an interrupt.
         let _ = sender.send(limits);
     });
     measured.await.context("the measuring thread panicked")?
@@ -93,8 +95,10 @@ impl Limits {
         })
     }
 
-    /// Compares them with what a step used, all nodes together. Disks are used by bytes as well as by syncs: those of 256 KiB
-    /// stand for the bytes that can be synced, and copying for the payloads alone.
+    /// Compares each limit with the usage of all nodes together during `step`.
+    ///
+    /// A disk limits both syncs and bytes: `sync_4k_s` is compared with the number of log syncs, and `sync_256k_s` with
+    /// the written bytes in units of 256 KiB. `memcpy_mib_s` is compared with the payload bytes alone.
     pub fn reached(&self, step: &Step, payload_bytes: usize) -> Vec<Reached> {
         let mib = |bytes: f64| bytes / MIB as f64;
         let seconds = step.took().as_secs_f64().max(f64::EPSILON);
@@ -128,7 +132,8 @@ impl Limits {
     }
 }
 
-/// Writes pieces of this size behind each other and syncs each: into blocks that were written before, as the log does.
+/// Returns how many consecutive writes of `bytes` bytes, each followed by a sync, complete per second. Like the Raft
+/// log, it overwrites blocks that are already allocated.
 fn syncs(directory: &Path, bytes: usize) -> io::Result<f64> {
     let file = tempfile::tempfile_in(directory)?;
     fill(&file, SEGMENT_BYTES)?;
@@ -184,7 +189,7 @@ fn loopback() -> io::Result<f64> {
 }
 
 fn memcpy() -> f64 {
-    // Larger than any cache.
+    // The buffers are larger than any CPU cache.
     let source = vec![0x5a_u8; SEGMENT_BYTES];
     let mut target = vec![0; SEGMENT_BYTES];
     let start = Instant::now();

@@ -1,4 +1,5 @@
-//! What precedes a measurement on a cluster that is not empty: the nodes finish the work that filling it has caused.
+//! After `--preload` has filled the cluster, waits for the nodes to finish the resulting compactions before the
+//! measurement starts.
 
 use std::time::{Duration, Instant};
 
@@ -9,28 +10,30 @@ use tokio::time::sleep;
 use super::report::{decimals, rounded};
 use super::target::{Meter, Reading};
 
-/// Looks in a row at which the nodes must be quiet.
+/// Number of consecutive samples in which the nodes must be idle. Together the samples span the `--settle` time.
 const LOOKS: u32 = 4;
-/// Share of a core from which a node is busy. A compaction's bytes are counted only when it ends.
+/// Fraction of a core at which a node counts as busy. CPU usage is needed to detect a running compaction, whose bytes
+/// are counted only when it ends.
 const BUSY_SHARE: f64 = 0.25;
-/// Time for which the nodes may stay busy before the measurement begins all the same.
+/// Maximum time to wait for busy nodes. The measurement then starts anyway.
 const BUSY_MAX: Duration = Duration::from_secs(180);
 
-/// How the cluster was filled.
+/// Statistics of the `--preload` phase, which fills the cluster before the measurement.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Preload {
-    /// Messages that passed through it before the measurement.
+    /// Number of messages sent through the cluster before the measurement.
     pub messages: u64,
-    /// Their number per second.
+    /// Preloaded messages per second.
     pub msgs_s: f64,
-    /// Afterwards, no node compacted or was busy for the time of `--settle`.
+    /// True if, after the preload, no node compacted or was busy for the whole `--settle` time.
     pub settled: bool,
-    /// Seconds from the last of them until the measurement.
+    /// Seconds from the end of the preload until the start of the measurement.
     pub waited_s: f64,
 }
 
 impl Preload {
-    /// Waits until the nodes have been quiet for the time `quiet`, after so many messages that `took` so long.
+    /// Waits until the nodes have been idle for the duration `quiet`, or gives up if they are still busy after
+    /// `BUSY_MAX`. `messages` and `took` are the size and duration of the preload, for the returned statistics.
     pub async fn settle(
         meter: &Meter,
         quiet: Duration,
@@ -57,7 +60,7 @@ impl Preload {
         })
     }
 
-    /// Says it in a line.
+    /// Formats the statistics as one human-readable line.
     pub fn text(&self) -> String {
         format!(
             "{} messages at {} per second; compactions {} after {} s",

@@ -1,22 +1,23 @@
-//! How far a measurement is, and what was wrong: shared by everything that takes part in it.
+//! The message counters and failed checks of a benchmark run, shared by the sending thread, the consumers and the main
+//! task.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Problems that are named; the others are only counted.
+/// Maximum number of problems whose text is kept. Further problems are only counted.
 const NAMED_MAX: usize = 10;
 
-/// Counts of messages, over all steps.
+/// The message counters of a benchmark run, cumulative over all steps, and the checks that have failed.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Interfaces whose destination was granted to the consumer.
+    /// Number of interfaces for which the benchmark's consumer has received a grant.
     pub granted: AtomicU64,
-    /// Messages that have arrived.
+    /// Number of messages delivered to the consumer.
     pub delivered: AtomicU64,
-    /// Skip markers that have arrived.
+    /// Number of skip markers delivered to the consumer.
     pub skipped: AtomicU64,
-    /// Messages with which the cluster is done, as far as the measurement goes: accepted, or acknowledged with a checkpoint
-    /// that is on disk on a quorum.
+    /// Number of completed messages. With `--mode ingest` a message is complete once accepted, and otherwise once a
+    /// checkpoint that covers it is durable on a quorum.
     pub done: AtomicU64,
     problems: Mutex<Problems>,
 }
@@ -28,17 +29,17 @@ struct Problems {
 }
 
 impl Progress {
-    /// Adds to a count.
+    /// Adds `messages` to one of the counters.
     pub fn count(counter: &AtomicU64, messages: u64) {
         counter.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// Reads a count.
+    /// Reads one of the counters.
     pub fn read(counter: &AtomicU64) -> u64 {
         counter.load(Ordering::Relaxed)
     }
 
-    /// Notes that something is not as it has to be.
+    /// Records a failed check, which makes the run fail.
     pub fn wrong(&self, problem: String) {
         let mut problems = self.problems();
         if problems.named.len() < NAMED_MAX {
@@ -48,12 +49,12 @@ impl Progress {
         }
     }
 
-    /// Returns true if something was wrong.
+    /// Returns true if a problem was recorded since the last call of `take_problems`.
     pub fn is_wrong(&self) -> bool {
         !self.problems().named.is_empty()
     }
 
-    /// Takes the problems since the last call.
+    /// Removes and returns the problems recorded since the last call.
     pub fn take_problems(&self) -> Vec<String> {
         let Problems { mut named, more } = std::mem::take(&mut *self.problems());
         if more > 0 {
@@ -63,7 +64,7 @@ impl Progress {
     }
 
     fn problems(&self) -> MutexGuard<'_, Problems> {
-        // Nothing in there can be left half changed by a panic.
+        // Poisoning is ignored, because a panic cannot leave the list of problems inconsistent.
         self.problems.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! The rate in each quarter of a step, which shows whether a rate is sustained.
+//! Computes the throughput in each quarter of a benchmark step, which shows whether the rate is sustained.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use super::report::rounded;
 
 const PARTS: usize = 4;
 
-/// Finds the times at which each quarter of the messages was done.
+/// Tracks the time at which each quarter of a step's messages was completed.
 #[derive(Debug)]
 pub struct Quarters {
-    /// Messages in a quarter.
+    /// Number of messages per quarter.
     each: f64,
-    /// The last look: seconds since the start, and messages done.
+    /// The previous sample: seconds since the start of the step, and number of completed messages.
     last: (f64, f64),
     /// Seconds from the start to the end of each finished quarter.
     ends: Vec<f64>,
@@ -26,7 +26,8 @@ impl Quarters {
         }
     }
 
-    /// Notes how many messages are done by `now`. Between two looks, the rate is taken to be even.
+    /// Records that `done` messages were complete at `now`. The end of a quarter is interpolated linearly between two
+    /// samples.
     pub fn look(&mut self, now: Duration, done: u64) {
         let now = now.as_secs_f64();
         let done = done as f64;
@@ -40,7 +41,7 @@ impl Quarters {
         }
     }
 
-    /// Messages per second in each finished quarter.
+    /// Returns the messages per second in each finished quarter.
     pub fn rates(&self) -> Vec<f64> {
         let starts = std::iter::once(&0.0).chain(&self.ends);
         let times = starts.zip(&self.ends).map(|(start, end)| end - start);

@@ -1,4 +1,4 @@
-//! What a measurement has found: one object for programs, a few lines for people.
+//! The report of a benchmark run, in machine-readable and human-readable form.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,62 +13,67 @@ use super::preload::Preload;
 use super::step::Step;
 use super::usage::ProcessUsage;
 
-/// What was measured in one step. Times of a core and bytes are divided by the number of messages, whatever became of them.
+/// The results of one benchmark step. Per-message figures for CPU time and bytes are divided by the number of messages
+/// sent, whether they were delivered or skipped.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// Which of `--chained`, `--secure` and `--backup` were given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<&'static str>,
-    /// What the cluster was filled with before.
+    /// Statistics of the `--preload` phase, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preload: Option<Preload>,
-    /// Messages whose deliveries were acknowledged with a durable checkpoint, each second; skip markers count, too. `None` if
-    /// messages were only accepted.
+    /// End-to-end throughput: deliveries per second, including skip markers, that were acknowledged with a durable
+    /// checkpoint. `None` with `--mode ingest`.
     pub e2e_msgs_s: Option<f64>,
-    /// Messages accepted each second.
+    /// Messages accepted per second.
     pub acked_msgs_s: f64,
-    /// `e2e_msgs_s`, or without it `acked_msgs_s`, for each quarter of the messages.
+    /// Throughput for each quarter of the messages, measured like `e2e_msgs_s`, or like `acked_msgs_s` with
+    /// `--mode ingest`.
     pub quarters_msgs_s: Vec<f64>,
-    /// From when a message was due until its producer had the answer.
+    /// Time from when a message was due to be sent until the producer learned that it was accepted.
     pub ack_latency: Option<LatencySummary>,
-    /// From when a message was due until the consumer had it.
+    /// Time from when a message was due to be sent until the consumer received it.
     pub delivery_latency: Option<LatencySummary>,
-    /// From when a message was due until the consumer's acknowledgement was committed; of those that were delivered.
+    /// Time from when a message was due to be sent until the consumer's acknowledgment was committed. Skipped messages
+    /// are excluded.
     pub e2e_latency: Option<LatencySummary>,
-    /// Time from each kill of a leader until deliveries went on.
+    /// Time from each leader kill until deliveries resumed; `None` without `--kills`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standstill: Option<LatencySummary>,
-    /// Time of all cores together, whatever they did.
+    /// CPU time of the whole machine per message, in microseconds, including unrelated processes.
     pub machine_cpu_us_per_msg: f64,
-    /// Time of each node and of this program, which is producer, workers and consumer.
+    /// CPU time per message in microseconds, by process name: each node, and the benchmark process, which runs the
+    /// producers, workers and consumers.
     pub cpu_us_per_msg: BTreeMap<String, f64>,
-    /// The same time as a share of one core, on average over the step.
+    /// Average CPU load during the step as a percentage of one core, by process name.
     pub core_percent: BTreeMap<String, f64>,
-    /// Memory of each node at the end.
+    /// Resident memory in MiB at the end of the step, by node name.
     pub rss_mib: BTreeMap<String, f64>,
-    /// What each node wrote to its disk: the log, and the state before its tables are merged.
+    /// Bytes per message written to the log and the state tables, excluding compaction, by node name.
     pub disk_bytes_per_msg: BTreeMap<String, f64>,
-    /// What each node wrote when it merged these tables.
+    /// Bytes per message written by compactions of the state tables, by node name.
     pub compaction_bytes_per_msg: BTreeMap<String, f64>,
-    /// Log entries proposed.
+    /// Log entries proposed per message.
     pub entries_per_msg: Option<f64>,
-    /// Synced writes of the log, of all nodes together.
+    /// Log syncs per message, summed over all nodes.
     pub fsyncs_per_msg: Option<f64>,
     pub commands_per_entry: Option<f64>,
     pub delivered: u64,
     pub skipped: u64,
-    /// Everything was as it had to be.
+    /// True if every check passed.
     pub ok: bool,
-    /// What was not.
+    /// Descriptions of the checks that failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
-    /// How much was used of what the machine can do, if that was measured.
+    /// How much of each machine limit the step used. Empty without `--limits`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<Reached>,
 }
 
 impl Step {
-    /// Time from the beginning to the last message that the cluster was done with.
+    /// Returns the time from the start of the step until the last checkpoint, or with `--mode ingest` until the last
+    /// message was accepted.
     pub fn took(&self) -> Duration {
         let received = self.received.as_ref();
         received.map_or(self.answers.took, |received| received.took)
@@ -76,7 +81,8 @@ impl Step {
 }
 
 impl Report {
-    /// Judges a step, and puts its figures together.
+    /// Computes the figures of a step, and checks that every message was accepted and, if there is a consumer,
+    /// delivered or skipped.
     pub fn of(step: Step, limits: Option<Limits>, payload_bytes: usize) -> Self {
         let limits = limits.map_or_else(Vec::new, |limits| limits.reached(&step, payload_bytes));
         let messages = step.messages as f64;
@@ -151,7 +157,8 @@ impl Report {
         }
     }
 
-    /// Adds what was measured when leaders were killed.
+    /// Adds the delivery gaps measured after leader kills. Fails the report if the run ended before all `kills` were
+    /// measured.
     pub fn after_kills(&mut self, kills: u32, standstills: &Latencies) {
         let seen = standstills.count();
         if seen < u64::from(kills) {
@@ -168,12 +175,12 @@ fn a_second(messages: u64, time: Duration) -> f64 {
     rounded(messages as f64 / time.as_secs_f64().max(f64::EPSILON))
 }
 
-/// Rounds a figure to three digits behind the point: there is no more to it.
+/// Rounds a figure to three decimal places, since further digits are noise.
 pub fn rounded(value: f64) -> f64 {
     (value * 1_000.0).round() / 1_000.0
 }
 
-/// Formats a figure for people, with about three digits.
+/// Formats a figure for display, with about three significant digits, or as a whole number from 100 up.
 pub fn decimals(value: f64) -> String {
     match value {
         0.0..0.995 => format!("{value:.3}"),
@@ -183,7 +190,7 @@ pub fn decimals(value: f64) -> String {
     }
 }
 
-/// Formats one figure for each process.
+/// Formats a map from process name to figure as a comma-separated list followed by `unit`.
 fn each(values: &BTreeMap<String, f64>, unit: &str) -> String {
     let values = values
         .iter()
@@ -196,7 +203,7 @@ fn each(values: &BTreeMap<String, f64>, unit: &str) -> String {
     }
 }
 
-/// Latencies as a line of a table.
+/// A row of the latency table: a label and the percentiles.
 #[derive(Serialize)]
 struct LatencyRow(&'static str, LatencySummary);
 

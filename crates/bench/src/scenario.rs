@@ -1,4 +1,4 @@
-//! What is measured, as the command line says it.
+//! The command-line options that describe a benchmark's workload and cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,13 +9,15 @@ use ordo_cli_support::exit::UsageError;
 
 use super::workload::NUMBER_BYTES;
 
-/// Most interfaces whose messages are delivered: a leader limits the subscriptions of its consumers.
+/// Maximum number of interfaces with `--mode e2e`. Each needs a subscription, and the leader limits the number of
+/// subscriptions.
 const SUBSCRIBED_MAX: u32 = 100_000;
-/// The stage that chosen messages fail in, where there is more than one.
+/// The stage, counted from 1, in which the messages selected by `--fail-permille` fail, unless there is only one stage.
 const FAILING_STAGE: u32 = 2;
-/// Bytes of a payload that an interface takes by default.
+/// An interface's default limit on the size of a payload.
 const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
-/// Messages that are in flight by default, and the bytes that their payloads may have.
+/// Default limit on the number of messages in flight. The limit is lowered if their payloads would exceed
+/// `IN_FLIGHT_BYTES`.
 const IN_FLIGHT: u64 = 50_000;
 const IN_FLIGHT_BYTES: u64 = 256 << 20;
 
@@ -150,7 +152,7 @@ pub enum Mode {
 }
 
 impl Scenario {
-    /// Refuses what no cluster would do, before one is started.
+    /// Rejects combinations of options that cannot work, before a cluster is started.
     pub fn check(&self) -> Result<(), UsageError> {
         if self.chained && (self.stages == 1 || self.mode == Mode::Ingest) {
             let text = "--chained needs --mode e2e and at least 2 --stages";
@@ -169,13 +171,14 @@ impl Scenario {
         }
     }
 
-    /// Most messages that may be on their way.
+    /// Returns the maximum number of messages in flight.
     pub fn in_flight(&self) -> u64 {
         let default = IN_FLIGHT.min(IN_FLIGHT_BYTES / self.payload as u64);
         self.in_flight.unwrap_or(default)
     }
 
-    /// Names those options that were given and change what the nodes do.
+    /// Returns which of `--chained`, `--secure` and `--backup` were given. The report lists them because they change
+    /// the nodes' work.
     pub fn options(&self) -> Vec<&'static str> {
         let all = [
             ("--chained", self.chained),
@@ -186,7 +189,7 @@ impl Scenario {
         given.map(|(name, _)| name).collect()
     }
 
-    /// Number of the stage in which chosen messages fail.
+    /// Returns the stage, counted from 1, in which the messages selected by `--fail-permille` fail.
     pub fn failing_stage(&self) -> u32 {
         FAILING_STAGE.min(self.stages)
     }

@@ -1,12 +1,14 @@
-//! When each message of a step is due. Latencies count from then: a cluster that stands still for a second delays everything
-//! that was due in it, and not only the one message that was on its way.
+//! Computes when each message of a benchmark step is due to be sent.
+//!
+//! Latencies are measured from that time, which avoids coordinated omission: a stall of one second delays every message
+//! that was due during it, not only the message in flight.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 const NANOS: u64 = 1_000_000_000;
 
-/// The due times of consecutive messages.
+/// The times at which the messages of one step, numbered `first..end`, are due to be sent.
 #[derive(Debug)]
 pub struct Schedule {
     start: Instant,
@@ -17,14 +19,16 @@ pub struct Schedule {
 
 #[derive(Debug)]
 enum Pace {
-    /// So many are due each second.
+    /// A fixed number of messages is due per second.
     Rate(u64),
-    /// Each one is due when it may be in flight: the times at which that was, in nanoseconds since the start.
+    /// A message is due as soon as the in-flight limit lets it be sent. Holds each message's send time, in nanoseconds
+    /// since the start.
     AsFastAsPossible(Box<[AtomicU64]>),
 }
 
 impl Schedule {
-    /// Begins now with the message numbered `first`. With a `rate` of 0 messages are due as soon as they can be sent.
+    /// Starts the clock for `count` messages, numbered from `first`, at `rate` messages per second. With a `rate` of 0,
+    /// each message is due as soon as it can be sent.
     pub fn begin(first: u64, count: u64, rate: u64) -> Self {
         let pace = match rate {
             0 => Pace::AsFastAsPossible((0..count).map(|_| AtomicU64::new(0)).collect()),
@@ -38,22 +42,22 @@ impl Schedule {
         }
     }
 
-    /// Number of the first message.
+    /// Returns the number of the step's first message.
     pub fn first(&self) -> u64 {
         self.first
     }
 
-    /// The number that follows the last message's.
+    /// Returns the number of the step's last message plus one.
     pub fn end(&self) -> u64 {
         self.end
     }
 
-    /// Time since the start.
+    /// Returns the time since the start of the step.
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// The number that follows that of the last message which is due by `now`.
+    /// Returns the exclusive upper bound of the message numbers that are due by `now`.
     pub fn due_by(&self, now: Duration) -> u64 {
         match self.pace {
             Pace::Rate(rate) => {
@@ -64,16 +68,18 @@ impl Schedule {
         }
     }
 
-    /// Notes that a message is handed over now, which is when it is due where there is no rate.
+    /// Records `now` as the due time of message `number`, which is about to be sent. Does nothing if the schedule has a
+    /// fixed rate.
     pub fn sending(&self, number: u64, now: Duration) {
         if let Pace::AsFastAsPossible(sent) = &self.pace {
             let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
-            // Whoever reads it has received the message, and so everything that was written before it was sent.
+            // Relaxed ordering suffices: the time is read only after the message or its response has been received,
+            // which happens after this store.
             sent[(number - self.first) as usize].store(now, Ordering::Relaxed);
         }
     }
 
-    /// Time since the start at which a message is due.
+    /// Returns when message `number` is due, as a time since the start of the step.
     pub fn due(&self, number: u64) -> Duration {
         let place = number - self.first;
         Duration::from_nanos(match &self.pace {

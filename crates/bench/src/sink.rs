@@ -1,7 +1,7 @@
-//! The receiver: consumers for all interfaces, which check every delivery and acknowledge it.
+//! The benchmark's receiving side: consumers for all interfaces, which check and acknowledge every delivery.
 //!
-//! One task serves all subscriptions. What it checks of an interface belongs to that interface's future, so a delivery takes
-//! only the lock of the arrivals, which no other task holds during a step.
+//! One task serves all subscriptions. Each interface's future owns that interface's checker, so a delivery takes only
+//! the `arrivals` lock, which no other task holds during a step.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,46 +18,48 @@ use super::progress::Progress;
 use super::schedule::Schedule;
 use super::workload::Workload;
 
-/// Receives everything until it is dropped.
+/// Receives, checks and acknowledges the deliveries of all interfaces until dropped.
 pub struct Sink {
     checkpoints: Arc<Mutex<Checkpoints>>,
     arrivals: Arc<Mutex<Arrivals>>,
     receiving: JoinHandle<Result<(), ConsumeError>>,
-    /// Closes when it is dropped.
+    /// Kept only so that the consumers stay open until the sink is dropped.
     _consumers: Vec<Consumer>,
 }
 
-/// The checkpoints that the cluster has recorded. A delivery counts from then on, since it may be made again before.
+/// Tracks the checkpoints that the cluster has committed. A message counts as complete only once a checkpoint covers
+/// it, because until then it may be delivered again.
 struct Checkpoints {
     workload: Arc<Workload>,
     progress: Arc<Progress>,
-    /// The last one of each interface; `None` before the grant.
+    /// The highest checkpoint of each interface, by index; `None` until the consumer has the grant.
     recorded: Vec<Option<u64>>,
-    /// The step that runs, and what was measured in it.
+    /// The schedule of the current step, from which `latencies` and `last` are measured.
     schedule: Arc<Schedule>,
     latencies: Latencies,
+    /// Time from the start of the step to the latest checkpoint.
     last: Duration,
 }
 
-/// The step that runs, and how late its messages arrived.
+/// The schedule of the current step, and the latencies with which its messages reached the consumer.
 struct Arrivals {
     schedule: Arc<Schedule>,
     latencies: Latencies,
 }
 
-/// What was measured of deliveries in one step.
+/// Measurements of the deliveries in one step.
 pub struct Received {
-    /// Time from when a message was due until the consumer had it; without skip markers.
+    /// Time from when each message was due to be sent until the consumer received it. Skip markers are excluded.
     pub arrivals: Latencies,
-    /// Time from when a message was due until a checkpoint that covers it was on disk on a quorum. Those that were to fail
-    /// are left out: they take as long as their back-offs.
+    /// Time from when each message was due to be sent until a checkpoint that covers it was durable on a quorum.
+    /// Messages selected to fail are excluded, because their latency is dominated by retry backoff.
     pub latencies: Latencies,
-    /// Time from the start of the step to the last checkpoint.
+    /// Time from the start of the step until the last checkpoint was committed.
     pub took: Duration,
 }
 
 impl Sink {
-    /// Subscribes to all interfaces.
+    /// Starts `consumers` consumers, and divides the subscriptions to all interfaces among them.
     pub fn start(
         cluster: &Cluster,
         workload: &Arc<Workload>,
@@ -74,7 +76,8 @@ impl Sink {
         }));
         let arrivals = Arc::new(Mutex::new(Arrivals::of(Arc::new(Schedule::begin(0, 0, 0)))));
         let consumers = (1..=consumers).map(|number| {
-            // Nobody holds this lock for long.
+            // The callback must not block the consumer's task. This lock is safe to take there, because it is only held
+            // briefly.
             let observed = Arc::clone(&checkpoints);
             let consumer = cluster.consumer().name(format!("bench-{number}"));
             let consumer =
@@ -107,7 +110,7 @@ impl Sink {
         })
     }
 
-    /// Measures deliveries of the next step from now on. Those of the last one have all arrived.
+    /// Resets the measurements for the step with this schedule. All deliveries of the previous step must have arrived.
     pub fn begin(&self, schedule: &Arc<Schedule>) {
         *lock(&self.arrivals) = Arrivals::of(Arc::clone(schedule));
         let mut checkpoints = lock(&self.checkpoints);
@@ -116,7 +119,7 @@ impl Sink {
         checkpoints.last = Duration::ZERO;
     }
 
-    /// Returns what was measured since.
+    /// Takes the measurements made since the last call of `begin`.
     pub fn received(&self) -> Received {
         let mut checkpoints = lock(&self.checkpoints);
         Received {
@@ -126,7 +129,7 @@ impl Sink {
         }
     }
 
-    /// Names interfaces that are not done with all messages below `end`, up to ten of them.
+    /// Describes up to ten interfaces whose checkpoint does not yet cover all of their messages numbered below `end`.
     pub fn missing(&self, end: u64) -> Vec<String> {
         let checkpoints = lock(&self.checkpoints);
         let workload = &checkpoints.workload;
@@ -144,7 +147,7 @@ impl Sink {
         behind.take(10).collect()
     }
 
-    /// Returns the reason why the cluster ended a subscription, if it did.
+    /// Returns the error if the receiving task has ended, for example because the cluster ended a subscription.
     pub async fn failure(&mut self) -> Option<anyhow::Error> {
         if !self.receiving.is_finished() {
             return None;
@@ -172,7 +175,7 @@ impl Checkpoints {
             Progress::count(&self.progress.granted, 1);
             return;
         };
-        // A new grant may repeat what was acknowledged already.
+        // A new grant may report a checkpoint that was already counted.
         if checkpoint.sequence <= before {
             self.recorded[interface] = Some(before);
             return;
@@ -200,7 +203,7 @@ impl Arrivals {
 
     fn record(&mut self, number: u64) {
         let schedule = &self.schedule;
-        // Any other message is a problem, which the checker reports.
+        // A message from outside the current step is an error, which the checker reports.
         if (schedule.first()..schedule.end()).contains(&number) {
             let latency = schedule.elapsed().saturating_sub(schedule.due(number));
             self.latencies.record(latency);
@@ -209,7 +212,7 @@ impl Arrivals {
 }
 
 fn lock<T>(measured: &Mutex<T>) -> MutexGuard<'_, T> {
-    // After a panic the measurement is lost, and says so.
+    // Poisoning can be ignored, because the panic already makes the run fail with an error.
     measured.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

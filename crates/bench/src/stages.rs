@@ -1,4 +1,4 @@
-//! What the cluster is given to work with: interfaces with stages, and workers that do them.
+//! Creates and deletes the benchmark's interfaces, and starts the workers for their stages.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -14,16 +14,17 @@ use tokio::time::sleep;
 use super::scenario::{Mode, Scenario};
 use super::workload::Workload;
 
-/// Calls that are made at once: half of what a node takes on one connection.
+/// Maximum number of concurrent admin calls: half of a node's limit per connection.
 const CALLS_MAX: usize = 512;
-/// The first back-off after a failure, in milliseconds: the shorter, the less is measured of waiting.
+/// Initial retry backoff of a stage, in milliseconds. Kept short so that waiting adds little to the measured time.
 const BACKOFF_MS: u32 = 10;
-/// Unreleased messages of an interface on whose stages nobody works.
+/// Window (limit on unreleased messages) of each interface with `--mode ingest`, where no workers run and nothing is
+/// released.
 const WINDOW_MAX: u32 = 10_000_000;
-/// What interfaces know by default of the messages that they have finished.
+/// Number of finished messages that each interface remembers for deduplication. Equal to the cluster's default.
 pub const DEDUP_MESSAGES: u32 = 1_000;
 
-/// Creates all interfaces, many at once.
+/// Creates all interfaces of the workload, with concurrent calls.
 pub async fn create_interfaces(
     admin: &Admin,
     workload: &Workload,
@@ -35,7 +36,7 @@ pub async fn create_interfaces(
     let calls = stream::iter(calls).buffer_unordered(CALLS_MAX);
     calls.try_for_each(|()| ready(Ok(()))).await?;
     if scenario.chained {
-        // Older nodes ignore the setting.
+        // Older nodes silently ignore `chained`, so check that the setting was stored.
         let stored = admin.get_interface(&workload.names()[0]).await?.config;
         let stages = stored.unwrap_or_default().stages;
         ensure!(
@@ -46,7 +47,7 @@ pub async fn create_interfaces(
     Ok(())
 }
 
-/// Deletes all interfaces that there are, with everything in them.
+/// Deletes all interfaces with this run's prefix, discarding their messages.
 pub async fn delete_interfaces(admin: &Admin, workload: &Workload) -> Result<()> {
     let interfaces = admin.all_interfaces(&workload.prefix()).await?;
     let calls = interfaces
@@ -71,14 +72,14 @@ fn interface_config(workload: &Workload, scenario: &Scenario) -> InterfaceConfig
             Mode::Ingest => WINDOW_MAX,
         },
         dedup_messages: DEDUP_MESSAGES,
-        // Nobody looks at those that fail.
+        // No limit, because the benchmark never resolves its dead letters.
         dead_letters_max: u32::MAX,
         ..InterfaceConfig::default()
     }
 }
 
-/// Starts the workers of every stage, each with a connection of its own. `clusters` has a client for each stage. Where
-/// stages are chained, each worker serves the other stages too.
+/// Starts the workers of every stage, each with its own connection. `clusters` has one client per stage. With chained
+/// stages, every worker serves all stages.
 pub fn start_workers(
     clusters: &[Cluster],
     workload: &Arc<Workload>,
@@ -107,7 +108,8 @@ pub fn start_workers(
             worker = match scenario.handler_time {
                 None => worker.stage_sync(workload.stage(served), work),
                 Some(mean) => worker.stage(workload.stage(served), move |assignment| {
-                    // Multiples of the golden ratio are spread evenly, so that a short run has the mean too.
+                    // The fractional parts of multiples of the golden ratio are evenly spread, so even a short run
+                    // averages `mean`.
                     let fraction =
                         (calls.fetch_add(1, Ordering::Relaxed) as f64 * 0.618_033_988_75).fract();
                     let outcome = work(assignment);

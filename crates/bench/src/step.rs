@@ -1,4 +1,5 @@
-//! Sends messages through a cluster, a step at a time, and measures each step.
+//! Runs and measures benchmark steps. A step sends a given number of messages at one rate, and waits for all of them to
+//! complete.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,45 +20,47 @@ use super::target::{Meter, Reading, Target};
 use super::workload::Workload;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Time for which nothing may happen before a step is given up.
+/// Time without progress after which a step is aborted.
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
-/// The same once something was wrong: a message that was refused is never delivered.
+/// Time without progress after which a step is aborted once a check has failed. The timeout is short because, for
+/// example, a refused message will never be delivered.
 const STANDSTILL_WHEN_WRONG: Duration = Duration::from_secs(2);
 
-/// Everything that takes part in a measurement, over all its steps.
+/// The producers, workers, consumers and resource meter of a benchmark run, which are reused for all steps.
 pub struct Clients {
     workload: Arc<Workload>,
     progress: Arc<Progress>,
     producers: Arc<[Producer]>,
-    /// `None` if messages are only accepted.
+    /// The consumers; `None` with `--mode ingest`.
     sink: Option<Sink>,
     _workers: Vec<Worker>,
     meter: Meter,
     in_flight_max: u64,
     options: Vec<&'static str>,
-    /// Number of the next step's first message.
+    /// The message number with which the next step starts.
     next: u64,
 }
 
-/// What was measured in one step.
+/// The raw measurements of one benchmark step, from which the report is computed.
 pub struct Step {
-    /// See [`Scenario::options`].
+    /// The options that the report lists; see [`BenchScenario::options`].
     pub options: Vec<&'static str>,
     pub messages: u64,
-    /// Messages done per second, in each quarter of them.
+    /// Completed messages per second, for each quarter of the step's messages.
     pub quarters: Vec<f64>,
     pub answers: Answers,
-    /// `None` if messages are only accepted.
+    /// Measurements of the deliveries; `None` with `--mode ingest`.
     pub received: Option<Received>,
     pub delivered: u64,
     pub skipped: u64,
     pub used: Reading,
-    /// What was wrong; empty if everything was as it has to be.
+    /// Descriptions of the checks that failed; empty if all passed.
     pub problems: Vec<String>,
 }
 
 impl Clients {
-    /// Creates all interfaces, and starts workers and the consumer. Returns once it has every grant.
+    /// Creates all interfaces, and starts the producers, workers and consumers. Returns once the consumers hold every
+    /// grant.
     pub async fn start(
         target: &Target,
         workload: &Arc<Workload>,
@@ -103,12 +106,12 @@ impl Clients {
         Ok(clients)
     }
 
-    /// How far they are.
+    /// Returns the run's shared progress counters.
     pub fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.progress)
     }
 
-    /// Reads what the cluster uses.
+    /// Returns the meter for the cluster's resource usage.
     pub fn meter(&self) -> &Meter {
         &self.meter
     }
@@ -135,8 +138,8 @@ impl Clients {
         }
     }
 
-    /// Sends so many messages, `rate` each second or as fast as possible with 0, and waits until the cluster is done with
-    /// them.
+    /// Sends `messages` messages at `rate` per second (0 for as fast as possible), waits until all are complete or the
+    /// run stalls, and returns the measurements.
     pub async fn step(&mut self, messages: u64, rate: u64, bar: &ProgressBar) -> Result<Step> {
         bar.set_length(messages);
         bar.set_position(0);
@@ -181,7 +184,7 @@ impl Clients {
         })
     }
 
-    /// Waits until the cluster is done with all messages of the schedule; returns false if nothing happens any more before.
+    /// Waits until all messages of the schedule are complete. Returns false if progress stalls first.
     async fn done(
         &mut self,
         schedule: &Schedule,
@@ -223,7 +226,7 @@ impl Clients {
     }
 }
 
-/// Notices that a count stands still.
+/// Detects that a counter has stopped changing.
 struct Patience {
     count: u64,
     since: Instant,
@@ -237,7 +240,7 @@ impl Patience {
         }
     }
 
-    /// Returns true if the count has not changed for as long as `limit`.
+    /// Records the counter's current value, and returns true if the value has not changed for longer than `limit`.
     fn is_over(&mut self, count: u64, limit: Duration) -> bool {
         if count != self.count {
             (self.count, self.since) = (count, Instant::now());

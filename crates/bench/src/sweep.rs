@@ -1,4 +1,5 @@
-//! Latencies at many rates, from 10 messages a second to the highest that the cluster can keep up with.
+//! `--sweep`: measures latency at a series of rates, from 10 messages per second up to the cluster's maximum
+//! throughput.
 
 use std::path::{Path, PathBuf};
 
@@ -14,30 +15,30 @@ use super::step::Clients;
 
 /// Size of the plot in pixels.
 const SIZE: (u32, u32) = (960, 600);
-/// The lowest latency in the plot, in milliseconds: a logarithmic scale has no 0.
+/// Lower bound for plotted latencies, in milliseconds, because a logarithmic scale cannot show 0.
 const MS_MIN: f64 = 0.001;
 
-/// What was measured at all rates.
+/// The result of `--sweep`: a report for each rate.
 #[derive(Debug, Serialize)]
 pub struct Sweep {
-    /// As many messages as went through, as fast as possible: this gives the highest rate.
+    /// The report of the unthrottled step, which determines the maximum rate.
     pub fastest: Report,
-    /// The others, from the lowest rate on. Where something was wrong it is the last one.
+    /// The reports of the fixed-rate steps, by ascending rate. The sweep stops at the first step that fails a check.
     pub rates: Vec<AtRate>,
-    /// The file with the plot.
+    /// Path of the SVG plot of latency against rate.
     pub plot: PathBuf,
 }
 
-/// What was measured at one rate.
+/// The report of one fixed-rate step of a sweep.
 #[derive(Debug, Serialize)]
 pub struct AtRate {
-    /// Messages that were due each second.
+    /// The target rate, in messages per second.
     pub rate: u64,
     #[serde(flatten)]
     pub report: Report,
 }
 
-/// One line of the plot.
+/// One curve of the latency plot, with the function that reads its value in milliseconds from a report.
 struct Line {
     label: &'static str,
     colour: RGBColor,
@@ -78,7 +79,7 @@ const LINES: [Line; 6] = [
 ];
 
 impl Sweep {
-    /// Measures the highest rate and then the others, and draws the plot.
+    /// Measures the maximum rate, then the latencies at fixed rates up to that maximum, and draws the plot.
     pub async fn run(
         clients: &mut Clients,
         scenario: &Scenario,
@@ -106,13 +107,14 @@ impl Sweep {
         Ok(sweep)
     }
 
-    /// Returns true if everything was as it had to be, at all rates.
+    /// Returns true if every check passed at every rate.
     pub fn is_ok(&self) -> bool {
         self.fastest.ok && self.rates.iter().all(|run| run.report.ok)
     }
 }
 
-/// Rates up to the highest, closer together near it because there latencies rise.
+/// Returns the rates to measure: 10, 30, 100, 300, ... below half of `highest`, then 50%, 70%, 80%, 90% and 100% of
+/// `highest`. They are denser near the maximum, where latencies rise.
 fn rates(highest: f64) -> Vec<u64> {
     let powers = (1..).map(|power| 10_u64.saturating_pow(power));
     let low = powers.flat_map(|power| [power, 3 * power]);

@@ -1,4 +1,4 @@
-//! The cluster that is measured: three nodes of our own, or one that runs already.
+//! The cluster under test: either three nodes that the benchmark starts, or an existing cluster.
 
 use std::convert::Infallible;
 
@@ -19,30 +19,30 @@ use super::stages::delete_interfaces;
 use super::usage::{Processes, Usage};
 use super::workload::Workload;
 
-/// A cluster, and how to see what it uses.
+/// The cluster under test, with its node processes and backup repository if the benchmark owns them.
 pub struct Target {
     cluster: Cluster,
     admin: Admin,
-    /// `None` for a cluster that runs already.
+    /// The nodes that the benchmark starts; `None` with `--existing`.
     nodes: Option<Nodes>,
-    /// Removed after the nodes have ended.
+    /// The repository for `--backup`. Declared after `nodes`, so that it is removed only after the nodes have exited.
     backups: Option<Backups>,
 }
 
-/// Reads what a cluster uses.
+/// Measures a cluster's resource usage, from `/proc` and the nodes' metrics.
 pub struct Meter {
     processes: Processes,
     counters: Counters,
 }
 
-/// What was used and counted so far, or within a time.
+/// Resource usage and node counters, either as totals so far or as the difference over an interval.
 pub struct Reading {
     pub usage: Usage,
     pub counts: Counts,
 }
 
 impl Target {
-    /// Finds the cluster or configures one. Nothing is started yet.
+    /// Creates a client for the existing cluster, or configures three new nodes without starting them.
     pub fn new(global: &Global, scenario: &Scenario, secure: bool) -> Result<Self> {
         let within = scenario.data_dir.as_deref();
         let backups = scenario.backup.then(|| Backups::create(within));
@@ -69,7 +69,7 @@ impl Target {
         })
     }
 
-    /// Starts the nodes, if they are ours.
+    /// Starts the nodes. Does nothing with `--existing`.
     pub async fn start(&mut self) -> Result<()> {
         if let Some(nodes) = &mut self.nodes {
             nodes.start_all(&self.cluster).await?;
@@ -77,7 +77,7 @@ impl Target {
         Ok(())
     }
 
-    /// Kills the leader so many times; see [`kill_leaders`].
+    /// Kills the leader `times` times; see [`kill_leaders`]. Stays pending forever with `--existing`.
     pub async fn kill_leaders(
         &mut self,
         progress: &Progress,
@@ -90,7 +90,8 @@ impl Target {
         }
     }
 
-    /// Returns the clients for the workload, whose interfaces must exist. On secure nodes each has its own token.
+    /// Returns the clients for the producer, worker and consumer roles. On a secure cluster each has its own token. The
+    /// workload's interfaces must already exist.
     pub async fn identities(&self, workload: &Workload, scenario: &Scenario) -> Result<Identities> {
         if let Some(nodes) = &self.nodes
             && let Some(security) = nodes.security()
@@ -100,7 +101,7 @@ impl Target {
         Ok(Identities::shared(&self.cluster, scenario.stages))
     }
 
-    /// Says what is wrong with the backups, if they were asked for and something is.
+    /// Returns a description of the failure if `--backup` was given and the backups did not work.
     pub async fn backup_problem(&self) -> Result<Option<String>> {
         match &self.backups {
             Some(backups) => backups.problem(&self.admin).await,
@@ -112,10 +113,10 @@ impl Target {
         &self.admin
     }
 
-    /// Finds everything that tells what the cluster uses.
+    /// Creates a meter for the nodes' processes and metrics endpoints.
     pub fn meter(&self, scenario: &Scenario) -> Result<Meter> {
         let (pids, pages) = match &self.nodes {
-            // Who is killed takes its counts along.
+            // A killed node loses its counters, so the nodes are not measured with `--kills`.
             Some(_) if scenario.kills > 0 => (Vec::new(), Vec::new()),
             Some(nodes) => (nodes.pids(), nodes.http_addresses()),
             None => (scenario.pids.clone(), scenario.metrics.clone()),
@@ -126,7 +127,8 @@ impl Target {
         })
     }
 
-    /// Removes everything that the measurement has made. Returns what the nodes have complained of.
+    /// Stops the benchmark's own nodes, or deletes its interfaces from an existing cluster. Returns the problems that
+    /// its own nodes logged, if any.
     pub async fn end(self, workload: &Workload) -> Result<String> {
         match self.nodes {
             Some(nodes) => {
@@ -149,10 +151,12 @@ impl Target {
 }
 
 impl Meter {
-    /// Reads at the beginning of a step. What reading costs is not part of it.
+    /// Takes the reading at the start of a step. The metrics are scraped first, so that the cost of scraping is not
+    /// charged to the step.
     pub async fn begin(&self) -> Result<Reading> {
         let counts = self.counters.read().await?;
-        // A short step would be shown the same page again, and seem to have cost nothing.
+        // Wait for the nodes' cached metrics page to expire. Otherwise a short step would read the same page at its
+        // end, and appear to cost nothing.
         tokio::time::sleep(METRICS_CACHED_FOR).await;
         Ok(Reading {
             usage: self.processes.usage()?,
@@ -160,7 +164,7 @@ impl Meter {
         })
     }
 
-    /// Reads at its end, and returns what was used and counted since.
+    /// Takes the reading at the end of a step, and returns the difference from `begin`.
     pub async fn end(&self, begin: &Reading) -> Result<Reading> {
         let usage = self.processes.usage()?;
         let counts = self.counters.read().await?;

@@ -1,4 +1,4 @@
-//! What the machine and the processes of a measurement have used.
+//! CPU, memory and loopback usage of the machine and of the benchmark's processes.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -8,33 +8,33 @@ use std::time::Duration;
 #[cfg(target_os = "linux")]
 pub use linux::Processes;
 
-/// Name of this process.
+/// Name of the benchmark's own process in reports.
 pub const BENCH: &str = "bench";
 
-/// What was used, in all or within a time.
+/// Resource usage, either as totals so far or as the difference over an interval.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Usage {
-    /// Time that all cores together did something, whatever it was. Time that a hypervisor gave to others does not count.
+    /// Busy time of all cores, including unrelated processes. Time stolen by a hypervisor is excluded.
     pub machine_cpu: Duration,
     /// Bytes sent over loopback.
     pub loopback_bytes: u64,
-    /// By process, in the order of the nodes.
+    /// Usage of each process: the nodes in order, then the benchmark itself.
     pub processes: Vec<ProcessUsage>,
 }
 
-/// What one process used.
+/// CPU and memory usage of one process.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProcessUsage {
-    /// Its name in reports.
+    /// Name of the process in reports, such as `node1`.
     pub name: String,
-    /// Time on any core, for itself and in the kernel.
+    /// CPU time, user plus system.
     pub cpu: Duration,
-    /// Memory that it has now.
+    /// Resident memory at the time of the reading.
     pub rss_bytes: u64,
 }
 
 impl Usage {
-    /// What was used since `before`.
+    /// Returns the usage since the reading `before`. Resident memory is the current value, not a difference.
     pub fn since(&self, before: &Self) -> Self {
         let processes = self.processes.iter().zip(&before.processes);
         let processes = processes.map(|(now, before)| ProcessUsage {
@@ -49,7 +49,7 @@ impl Usage {
         }
     }
 
-    /// The nodes.
+    /// Returns the usage of the node processes, without the benchmark's own.
     pub fn nodes(&self) -> impl Iterator<Item = &ProcessUsage> {
         self.processes
             .iter()
@@ -57,7 +57,7 @@ impl Usage {
     }
 }
 
-/// Other systems have no `/proc`.
+/// A stub for systems other than Linux, which have no `/proc`. It cannot be constructed.
 #[cfg(not(target_os = "linux"))]
 pub enum Processes {}
 

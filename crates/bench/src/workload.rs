@@ -1,7 +1,7 @@
-//! The messages of a measurement: which interface and which place there each one has, what is in it, and which ones fail.
+//! Defines the benchmark's messages: the interface, sequence, id and payload of each, and which ones fail.
 //!
-//! Messages are numbered from 0 on, over all steps of a measurement, and go to the interfaces in turn. So everything about
-//! a message follows from its number, and whoever receives one can tell without a table whether it is the right one.
+//! Messages are numbered from 0 across all steps of a run, and go to the interfaces round-robin. Everything about a
+//! message is derived from its number, so the consumer can verify a delivery without a lookup table.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ordo_client::Uuid;
@@ -9,18 +9,19 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Bytes of the number with which a payload begins.
+/// Size of the message number at the start of each payload.
 pub const NUMBER_BYTES: usize = 8;
-/// Bytes that are allocated for many payloads together.
+/// Size of one allocation, from which many payloads are split off.
 const SLAB_BYTES: usize = 1 << 20;
-/// Places in the random bytes at which a payload's may begin: as many as there are, nothing can compress them.
+/// Number of offsets in the random filler at which a payload's bytes may start. There are enough that payloads cannot
+/// be compressed against each other.
 const FILLER_PLACES: usize = 1 << 20;
 
-/// Everything that is the same for all messages.
+/// The parameters of a benchmark run from which all of its messages are derived.
 #[derive(Debug)]
 pub struct Workload {
-    /// Draws a line between this measurement and others on the same cluster: in the names of interfaces and stages, and in
-    /// the messages' ids.
+    /// A random, nonzero id that separates this run from others on the same cluster. The id is part of the interface
+    /// names, stage names and message ids.
     run: u32,
     names: Vec<String>,
     payload_bytes: usize,
@@ -28,7 +29,8 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Describes messages of `payload_bytes`, of which `fail_permille` in a thousand fail.
+    /// Creates a workload whose payloads have `payload_bytes` bytes, and in which `fail_permille` of every thousand
+    /// messages fail.
     pub fn new(run: u32, interfaces: usize, payload_bytes: usize, fail_permille: u64) -> Self {
         let names = (0..interfaces).map(|index| format!("{}{index:05}", prefix(run)));
         Self {
@@ -39,60 +41,63 @@ impl Workload {
         }
     }
 
-    /// What the names of all interfaces begin with.
+    /// Returns the prefix of this run's interface and stage names.
     pub fn prefix(&self) -> String {
         prefix(self.run)
     }
 
-    /// Name of a stage, from 1 on. Workers of other programs on the same cluster don't serve it.
+    /// Returns the name of stage `number`, counted from 1. The name has this run's prefix, so that other programs'
+    /// workers on the same cluster do not serve the stage.
     pub fn stage(&self, number: u32) -> String {
         format!("{}{number}", self.prefix())
     }
 
-    /// Names of the interfaces, by index.
+    /// Returns the names of the interfaces, by index.
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// Index of the interface with this name.
+    /// Returns the index of the interface with this name.
     pub fn index_of(&self, name: &str) -> Option<usize> {
         let index: usize = name.rsplit('/').next()?.parse().ok()?;
         (index < self.names.len()).then_some(index)
     }
 
-    /// Index of the interface that a message goes to.
+    /// Returns the index of the interface to which message `number` is sent.
     pub fn interface(&self, number: u64) -> usize {
         (number % self.names.len() as u64) as usize
     }
 
-    /// Sequence that a message gets there.
+    /// Returns the sequence that message `number` gets on its interface.
     pub fn sequence(&self, number: u64) -> u64 {
         number / self.names.len() as u64 + 1
     }
 
-    /// Number of the message with this sequence on an interface.
+    /// Returns the number of the message that has `sequence` on the interface with this index.
     pub fn number(&self, interface: usize, sequence: u64) -> u64 {
         (sequence - 1) * self.names.len() as u64 + interface as u64
     }
 
-    /// Returns true if a message fails in its stage for ever. Those that do are spread over all interfaces.
+    /// Returns true if message `number` is selected to fail every attempt of the failing stage. The selection uses a
+    /// hash, so that failures are spread over all interfaces.
     pub fn fails(&self, number: u64) -> bool {
         xxh3_64(&number.to_le_bytes()) % 1_000 < self.fail_permille
     }
 
-    /// Id of a message.
+    /// Returns the id of message `number`.
     pub fn message_id(&self, number: u64) -> Uuid {
-        // The run is never 0, so no id is nil. The odd factor scatters the ids as a hash would, and keeps them distinct.
+        // The run id is never 0, so no message id is nil. Multiplying by an odd constant scatters the ids like a hash,
+        // but without collisions.
         Uuid::from_u64_pair(self.run.into(), number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 
-    /// Reads which message a payload belongs to; `None` if it is none of this size.
+    /// Reads the message number from the start of a payload; `None` if the payload does not have this workload's size.
     pub fn number_in(&self, payload: &[u8]) -> Option<u64> {
         let number = payload.first_chunk::<NUMBER_BYTES>()?;
         (payload.len() == self.payload_bytes).then(|| u64::from_be_bytes(*number))
     }
 
-    /// Creates the source of payloads.
+    /// Creates the generator of this workload's payloads.
     pub fn payloads(&self) -> Payloads {
         let mut filler = vec![0; FILLER_PLACES + self.payload_bytes];
         StdRng::seed_from_u64(self.run.into()).fill_bytes(&mut filler);
@@ -108,7 +113,7 @@ fn prefix(run: u32) -> String {
     format!("bench-{run:08x}/")
 }
 
-/// Makes payloads, many out of one allocation.
+/// Generates payloads, splitting many of them off one allocation.
 pub struct Payloads {
     filler: Vec<u8>,
     slab: BytesMut,
@@ -116,7 +121,7 @@ pub struct Payloads {
 }
 
 impl Payloads {
-    /// Makes a message's payload: its number, and random bytes.
+    /// Generates the payload of message `number`: the number, followed by random bytes.
     pub fn make(&mut self, number: u64) -> Bytes {
         if self.slab.capacity() < self.payload_bytes {
             self.slab = BytesMut::with_capacity(SLAB_BYTES.max(self.payload_bytes));

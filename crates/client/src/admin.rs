@@ -1,4 +1,4 @@
-//! Typed calls for interfaces, messages, dead letters and the cluster. Each follows the leader.
+//! Typed administrative calls for interfaces, messages, dead letters and the cluster. The calls follow the leader.
 
 mod access;
 mod audit;
@@ -27,8 +27,10 @@ use crate::operator::Operator;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Administrative calls. A call waits for a leader until its time-out; meanwhile reads are repeated, changes only if
-/// the previous try was certainly not executed.
+/// A client for administrative calls.
+///
+/// A call waits for a leader until its timeout. Within that time, reads are retried, but a change is retried only if it
+/// is idempotent or the previous attempt was certainly not executed.
 #[derive(Clone, Debug)]
 pub struct Admin {
     cluster: Cluster,
@@ -37,7 +39,7 @@ pub struct Admin {
 }
 
 impl Cluster {
-    /// Administrative calls to this cluster.
+    /// Returns a client for administrative calls to this cluster.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin {
@@ -49,8 +51,8 @@ impl Cluster {
 }
 
 impl Admin {
-    /// Says who asks for changes, in at most 255 bytes, and why. Both are kept in the audit trail, unverified. If the
-    /// caller has an identity, that is recorded instead of `actor`.
+    /// Sets who requests the changes (`actor`, at most 255 bytes) and why. Both are recorded in the audit trail without
+    /// verification. If the caller has an identity, the identity is recorded instead of `actor`.
     #[must_use]
     pub fn on_behalf_of(mut self, actor: &str, why: &str) -> Self {
         self.operator = self.operator.on_behalf_of(actor, why);
@@ -58,11 +60,11 @@ impl Admin {
     }
 
     /// Ties the calls to one instance of an interface, written `ID@INCARNATION` as in [`Message::instance`]. If the
-    /// interface has since been deleted and created again, or restored, they fail with [`Reason::Stale`] and change
-    /// nothing. Use the result only for calls about that interface.
+    /// interface has since been deleted and created again, or restored, the calls fail with [`Reason::Stale`] and
+    /// change nothing. Use the returned client only for calls about that interface.
     ///
-    /// Nodes check this together with the change. Those before version 0.3 do not, so each call first reads the interface
-    /// from the node that it goes to.
+    /// Nodes check the instance atomically with the change. Nodes before version 0.3 do not, so each call first reads
+    /// the interface from the same node and compares the instance itself.
     ///
     /// [`Message::instance`]: ordo_wire::v1::Message::instance
     /// [`Reason::Stale`]: ordo_wire::v1::Reason::Stale
@@ -72,8 +74,8 @@ impl Admin {
         self
     }
 
-    /// Asks for responses without payloads, keys and headers, whatever the caller's roles. Queries then leave no audit row,
-    /// except searches by contents and [`Admin::search_messages`]. Nodes of version 0.1 ignore this.
+    /// Requests responses without payloads, keys and headers, regardless of the caller's roles. Queries then leave no
+    /// audit row, except for searches by contents and [`Admin::search_messages`]. Nodes of version 0.1 ignore this.
     #[must_use]
     pub fn without_contents(mut self) -> Self {
         self.operator.withholds = true;
@@ -84,7 +86,7 @@ impl Admin {
         self.operator.clone()
     }
 
-    /// Sets the time that a call may take in all. Default 10 s.
+    /// Sets the timeout of each call, including retries. The default is 10 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

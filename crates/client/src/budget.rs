@@ -1,8 +1,8 @@
-//! Thousands of futures in one task: what tokio's [`coop`] needs to work with them.
+//! Helpers that keep tokio's cooperative scheduling ([`coop`]) efficient when one task drives thousands of futures.
 //!
-//! A task that has used up its budget finds all of tokio's resources pending, and is woken later. A [`FuturesUnordered`]
-//! does not learn of it, and polls each of its futures that are ready in vain, before every hundred that make progress. A future
-//! that says at once that it can go on makes it yield instead.
+//! Once a task has used up its budget, all of tokio's resources return `Pending`, and the task is woken later. A
+//! [`FuturesUnordered`] does not notice this, and polls all of its ready futures in vain for every hundred or so that
+//! make progress. A future that wakes itself immediately makes the `FuturesUnordered` yield instead.
 //!
 //! [`FuturesUnordered`]: futures_util::stream::FuturesUnordered
 
@@ -11,7 +11,8 @@ use std::pin::pin;
 use std::task::{Context, Poll, ready};
 use tokio::task::coop;
 
-/// Returns pending if the task should let others run first, and wakes it at once.
+/// Returns `Ready` if the task has cooperative budget left. Otherwise wakes the task and returns `Pending`, so that it
+/// yields to other tasks.
 pub(crate) fn poll_budget(context: &mut Context<'_>) -> Poll<()> {
     if coop::has_budget_remaining() {
         return Poll::Ready(());
@@ -20,7 +21,7 @@ pub(crate) fn poll_budget(context: &mut Context<'_>) -> Poll<()> {
     Poll::Pending
 }
 
-/// Polls a future only while its task has budget left.
+/// Awaits `future`, but polls it only while the current task has cooperative budget left.
 pub(crate) async fn within_budget<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     poll_fn(|context| {

@@ -1,4 +1,4 @@
-//! Knowledge about the cluster: its nodes' addresses, its leader, and the connections to them.
+//! The [`Cluster`] handle, which tracks the nodes' addresses, the current leader, and the connections to the nodes.
 //!
 //! Every kind of client is built on this module, so methods such as [`Cluster::producer`] are defined beside the types
 //! that they return.
@@ -26,18 +26,19 @@ use uuid::Uuid;
 
 mod token_file;
 
-/// Time limit for asking a leader for its members, which happens beside its other calls.
+/// Timeout of the background call that asks a leader for the cluster's members.
 const LEARN_MAX: Duration = Duration::from_secs(2);
-/// Most addresses remembered, given and learned ones together.
+/// Maximum number of node addresses that a client remembers, counting both configured and learned ones.
 const ADDRESSES_MAX: usize = 64;
-/// Shortest time between two warnings about nodes that cannot be used.
+/// Minimum interval between two warnings about unusable nodes.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
-/// A cluster of Ordo nodes. Cheap to clone; all clones share what they learn about the leader.
+/// A handle to a cluster of Ordo nodes, from which all other clients are created. Cheap to clone; all clones share what
+/// they learn about the leader.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<ClusterShared>,
-    /// Replaces the token of the credentials.
+    /// The token set by [`Cluster::with_token`], which is sent instead of the token in the credentials.
     token: Option<Bearer>,
 }
 
@@ -47,19 +48,20 @@ struct ClusterShared {
     known: Mutex<Known>,
 }
 
+/// The mutable state that all clones of a [`Cluster`] share: known addresses, the presumed leader and cached channels.
 struct Known {
-    /// The given addresses first, then the learned ones.
+    /// The nodes' addresses: the configured ones first, then those learned from the cluster.
     addresses: Vec<String>,
     leader: Option<String>,
-    /// The leader that a node has last named.
+    /// The leader's address according to the most recent redirect from a node.
     hinted: Option<String>,
-    /// Why the last try there got no response.
+    /// Why the last attempt to reach `hinted_leader` got no response; `None` if it got one, or none was made yet.
     hinted_failure: Option<String>,
-    /// The leader that was last asked for the members.
+    /// The address of the leader that was last asked for the member list, so that each leader is asked only once.
     asked: Option<String>,
-    /// Channels of the calls that share a connection; streams have connections of their own.
+    /// The channels that unary calls share, by node address. Streams have their own connections.
     channels: BTreeMap<String, (Fenced, Dialed)>,
-    /// Time of the last warning about a node that cannot be used.
+    /// Time of the last warning about an unusable node, for rate limiting.
     warned_at: Option<Instant>,
     random: StdRng,
 }
@@ -76,7 +78,7 @@ impl Cluster {
         Self::builder().addresses(addresses).build()
     }
 
-    /// Creates a builder, to change settings.
+    /// Returns a builder, for a client with non-default settings.
     #[must_use]
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder {
@@ -89,11 +91,11 @@ impl Cluster {
         }
     }
 
-    /// Returns a client that sends this token and no other, for a server that acts for many callers. It is cheap: both
-    /// clients share their connections and what they know about the leader.
+    /// Returns a client that sends this token and no other, for a server that acts on behalf of many callers. This is
+    /// cheap, because both clients share their connections and their knowledge of the leader.
     ///
-    /// Nodes judge its calls by the token alone, whatever certificate the connection has. Without TLS the token is sent
-    /// only to loopback addresses, and calls to others fail.
+    /// Nodes authorize the new client's calls by the token alone, regardless of the connection's certificate. Without
+    /// TLS the token is sent only to loopback addresses, and calls to other addresses fail.
     #[must_use]
     pub fn with_token(&self, secret: Secret) -> Self {
         Self {
@@ -102,14 +104,15 @@ impl Cluster {
         }
     }
 
-    /// The highest incarnation that this client has seen, or its [minimum](ClusterBuilder::min_incarnation). It is 1 until
-    /// the cluster is restored. No part of this client uses a node with a lower one.
+    /// Returns the highest incarnation that this client has seen, or the configured
+    /// [minimum](ClusterBuilder::min_incarnation) if that is higher. The incarnation is 1 until the cluster is
+    /// restored. The client never uses a node with a lower incarnation.
     #[must_use]
     pub fn incarnation(&self) -> u32 {
         self.shared.dialer.fence.incarnation()
     }
 
-    /// Draws a random UUID (version 4) from the cluster's own generator, so that a seeded program repeats.
+    /// Returns a random UUID (version 4) from this client's generator, so that a seeded program is reproducible.
     #[must_use]
     pub fn random_uuid(&self) -> Uuid {
         let mut bytes = [0; 16];
@@ -117,22 +120,22 @@ impl Cluster {
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// Draws a random number other than 0 from the same generator.
+    /// Returns a nonzero random number from this client's seedable generator.
     pub(crate) fn random_number(&self) -> u64 {
         self.known().random.random_range(1..=u64::MAX)
     }
 
-    /// Clock that measures a consumer's lease.
+    /// Returns the clock that measures a consumer's lease.
     pub(crate) fn clock(&self) -> BootClock {
         self.shared.clock.clone()
     }
 
-    /// Draws a time between half of `duration` and all of it, so that clients do not all come back at once.
+    /// Returns a random time between half of `duration` and all of it, so that clients do not all retry at once.
     pub(crate) fn jittered(&self, duration: Duration) -> Duration {
         duration.mul_f64(self.known().random.random_range(0.5..=1.0))
     }
 
-    /// Draws a number below `bound`; 0 if `bound` is 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn random_below(&self, bound: usize) -> usize {
         if bound == 0 {
             0
@@ -157,7 +160,8 @@ impl Cluster {
         known.learn(address);
     }
 
-    /// Records the end of a try at `address`: a refusal, or `None` for success.
+    /// Records the result of an attempt to use the node at `address` (`None` for success), to track whether the leader
+    /// that nodes redirect to is reachable.
     pub(crate) fn tried(&self, address: &str, refusal: Option<&Refusal>) {
         let mut known = self.known();
         let hint = refusal.and_then(|refusal| refusal.leader.clone());
@@ -170,15 +174,17 @@ impl Cluster {
         }
     }
 
-    /// The address of the leader that this client was sent to and did not reach, and the cause.
+    /// Returns the address of the leader and the error text, if a node redirected this client to a leader that it then
+    /// could not reach.
     pub(crate) fn unreachable_leader(&self) -> Option<(String, String)> {
         let known = self.known();
         let cause = known.hinted_failure.clone()?;
         Some((known.hinted.clone()?, cause))
     }
 
-    /// Asks a new leader, in the background, for the other members' addresses: a client that was given one address
-    /// survives the loss of that node. If this fails, the next leader is asked.
+    /// Asks a newly found leader, in the background, for the other members' addresses, so that a client configured with
+    /// one address survives the loss of that node. Each leader is asked once; after a failure, the next leader is
+    /// asked.
     pub(crate) fn learn_members(&self, leader: &str) {
         {
             let mut known = self.known();
@@ -218,20 +224,21 @@ impl Cluster {
         }
     }
 
-    /// Handles a call to `address` that got no answer in time: the next call does not take it for the leader, and uses
-    /// a new connection, since this one may have died silently.
+    /// Handles a call to `address` that timed out. Forgets that the node is the leader, and drops the shared
+    /// connection, which may have died silently.
     pub(crate) fn gave_no_answer(&self, address: &str) {
         self.known().channels.remove(address);
         self.forget_leader(address);
     }
 
-    /// Opens a connection for a single stream, so that another stream which is not read can't fill its flow-control
-    /// window.
+    /// Opens a dedicated connection for one stream, so that another stream that is not being read cannot exhaust the
+    /// connection's flow-control window.
     pub(crate) fn channel(&self, address: &str) -> Result<(Transport, Dialed), ConnectError> {
         self.authorize(address, self.shared.dialer.dial(address)?)
     }
 
-    /// Returns the connection that calls share. It is replaced once newer credentials have been read.
+    /// Returns the connection to `address` that unary calls share. A new one is opened if newer credentials have been
+    /// loaded, or if the node has refused too many callers on the old one.
     pub(crate) fn shared_channel(
         &self,
         address: &str,
@@ -250,7 +257,8 @@ impl Cluster {
         self.authorize(address, channel)
     }
 
-    /// Adds this client's token to the calls on a channel.
+    /// Wraps a channel so that its calls carry this client's token. Fails if the token would be sent in plaintext to a
+    /// remote address.
     fn authorize(
         &self,
         address: &str,
@@ -265,7 +273,7 @@ impl Cluster {
         Ok((transport, dialed))
     }
 
-    /// Logs a failure that will be retried, unless one was logged recently.
+    /// Logs a warning about a failure that will be retried, at most once per `WARN_EVERY`.
     pub(crate) fn warn(&self, what: &str, refusal: &Refusal) {
         let mut known = self.known();
         if known.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
@@ -276,7 +284,7 @@ impl Cluster {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Nothing in there can be left half changed by a panic.
+        // Poisoning is ignored, because a panic cannot leave this state inconsistent.
         self.shared
             .known
             .lock()
@@ -306,7 +314,7 @@ impl fmt::Debug for Cluster {
 /// Settings of a [`Cluster`].
 pub struct ClusterBuilder {
     addresses: Vec<String>,
-    /// `None` for TCP.
+    /// A custom way to connect; `None` for the default, TCP.
     connector: Option<Box<dyn Connect>>,
     credentials: Credentials,
     clock: BootClock,
@@ -315,7 +323,7 @@ pub struct ClusterBuilder {
 }
 
 impl ClusterBuilder {
-    /// Adds addresses of nodes; any node of the cluster will do.
+    /// Adds node addresses. Any node of the cluster is enough, because the client discovers the others.
     #[must_use]
     pub fn addresses<A>(mut self, addresses: impl IntoIterator<Item = A>) -> Self
     where
@@ -332,8 +340,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// Replaces TCP by another way to connect. It is responsible for encryption: a token is sent over every channel
-    /// that it returns, and a CA cannot be given.
+    /// Replaces TCP with a custom way to connect. The connector is responsible for encryption: the client sends its
+    /// token over every channel that the connector returns, and a CA cannot be configured.
     #[must_use]
     pub fn connector(mut self, connector: impl Connect) -> Self {
         let is_default = (&connector as &dyn Any).is::<TcpConnector>();
@@ -341,33 +349,34 @@ impl ClusterBuilder {
         self
     }
 
-    /// Uses no node with a lower incarnation. A client that starts after a restore otherwise cannot tell the restored
-    /// cluster from nodes of the old one that have come back. See [`Cluster::incarnation`].
+    /// Makes the client avoid nodes whose incarnation is lower than this. Otherwise, a client that starts after a
+    /// restore cannot tell the restored cluster from old nodes that have come back. See [`Cluster::incarnation`].
     #[must_use]
     pub fn min_incarnation(mut self, incarnation: u32) -> Self {
         self.min_incarnation = incarnation;
         self
     }
 
-    /// Measures leases by another clock than the machine's.
+    /// Sets the clock that measures consumer leases, in place of the machine's clock.
     #[must_use]
     pub fn clock(mut self, clock: BootClock) -> Self {
         self.clock = clock;
         self
     }
 
-    /// Seeds the generator for jitter and new ids, so that a simulation repeats. Two programs with the same seed choose
-    /// the same message ids: never do this outside tests.
+    /// Seeds the generator for jitter and new ids, so that a simulation is reproducible. Never use this outside tests,
+    /// because two programs with the same seed choose the same message ids.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self
     }
 
-    /// Creates the client. It does not connect yet.
+    /// Creates the client, without connecting yet.
     ///
     /// # Errors
-    /// No address was given, one is invalid or does not fit the credentials, or a credential file cannot be used.
+    /// No address was given, an address is invalid or incompatible with the credentials, or a credential file cannot be
+    /// used.
     pub fn build(self) -> Result<Cluster, ConnectError> {
         if self.addresses.is_empty() {
             return Err(ConnectError::NoAddress);

@@ -1,17 +1,17 @@
-//! Opens channels to nodes. Simulations put their own network here.
+//! Opens gRPC channels to nodes. Simulations implement [`Connect`] to substitute their own network.
 
 use crate::error::ConnectError;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
-/// Time limit for opening a TCP connection.
+/// Timeout for opening a TCP connection.
 pub(crate) const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// Opens channels to nodes. Implemented for every `Fn(&str) -> Result<Channel, ConnectError>`.
 pub trait Connect: Send + Sync + 'static {
-    /// Opens a channel to the node at `address` ("host:port", or a URI). It may connect on first use; every call
-    /// returns a connection of its own.
+    /// Opens a channel to the node at `address` ("host:port", or a URI). The channel may connect lazily, on first use.
+    /// Every call must return a separate connection.
     ///
     /// # Errors
     /// The address is invalid.
@@ -27,7 +27,7 @@ where
     }
 }
 
-/// Connects over TCP.
+/// The default [`Connect`] implementation, which connects over TCP.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpConnector;
 
@@ -37,8 +37,8 @@ impl Connect for TcpConnector {
     }
 }
 
-/// Settings of every connection to a node: large HTTP/2 windows, no Nagle delay, and a keep-alive that notices a node
-/// which has silently disappeared. For a [`Connect`] that brings its own transport:
+/// Returns an endpoint with the settings that every connection to a node uses: large HTTP/2 windows, no Nagle delay,
+/// and keep-alives that detect a node that has silently disappeared. A [`Connect`] with a custom transport can call
 /// `endpoint(address)?.connect_with_connector_lazy(..)`.
 ///
 /// # Errors

@@ -1,4 +1,5 @@
-//! Receives each interface's messages in sequence order, under a grant, with cumulative acknowledgements.
+//! The consumer, which receives each interface's messages in sequence order, under a grant, and acknowledges them
+//! cumulatively.
 
 mod delivery;
 mod idle_positions;
@@ -36,16 +37,17 @@ pub use prefix::{Offer, PrefixEvent, PrefixSubscription};
 pub use subscription::{RelayEvent, Subscription};
 pub use subscription_state::Standing;
 
-/// The pause before it is looked again whether a held message may be resumed.
+/// Interval at which [`Consumer::resume`] polls whether the held message may be resumed.
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
 const IDLE_AFTER_DEFAULT: Duration = Duration::from_secs(60);
 
-/// Permanent identity of a delivery, valid across restores. A receiver stores it with its own data to discard repeats.
+/// The permanent identity of a delivery, valid across restores. A receiver stores the position with its own data, to
+/// detect and discard repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// UUID of the interface.
     pub interface_id: Uuid,
-    /// Raised by a restore. Sequences can be compared only within one incarnation.
+    /// The cluster's incarnation, which each restore raises. Sequences are comparable only within one incarnation.
     pub incarnation: u32,
     /// Sequence of the delivery.
     pub sequence: u64,
@@ -77,7 +79,7 @@ pub struct SubscribeTo {
     position: Option<Position>,
     store: Option<PositionStore>,
     is_relay: bool,
-    /// True if `interface` is a prefix.
+    /// True if `interface` is a prefix of interface names rather than one name.
     is_prefix: bool,
     idle_after: Option<Duration>,
 }
@@ -100,8 +102,9 @@ impl SubscribeTo {
         }
     }
 
-    /// Subscribes to all interfaces whose names begin with `prefix`, including later ones, as far as the consumer's roles
-    /// allow. One consumer owns the prefix, and others stand by. For [`Consumer::run`] and [`Consumer::subscribe_prefix`].
+    /// Subscribes to all interfaces whose names begin with `prefix`, including those created later, as far as the
+    /// consumer's roles allow. One consumer owns the prefix, and others stand by. Pass the result to [`Consumer::run`]
+    /// or [`Consumer::subscribe_prefix`].
     #[must_use]
     pub fn prefix(prefix: impl Into<String>) -> Self {
         Self::interface(prefix).into_prefix()
@@ -113,72 +116,80 @@ impl SubscribeTo {
         self
     }
 
-    /// Lets the leader end the subscription to a destination under an owned prefix after this time without a delivery;
-    /// at least a second. Default: a minute for the destinations of a prefix, and never for a subscription by name.
+    /// Sets the idle timeout, at least one second: the leader may end a subscription to a destination under an owned
+    /// prefix after this long without a delivery. The default is one minute for the destinations of a prefix, and no
+    /// timeout for a subscription by name.
     #[must_use]
     pub fn idle_after(mut self, time: Duration) -> Self {
         self.idle_after = Some(time);
         self
     }
 
-    /// Chooses another destination.
+    /// Selects the destination with this name instead of "default".
     #[must_use]
     pub fn destination(mut self, name: impl Into<String>) -> Self {
         self.destination = name.into();
         self
     }
 
-    /// Names the system that gets the messages, in at most 255 bytes. Subscriptions with the same name share one circuit
-    /// breaker, also across consumers. Viewers see it. Default: this consumer's subscriptions to destinations of the same
-    /// name share one.
+    /// Sets the name of the system that receives the messages (at most 255 bytes, visible to viewers). Subscriptions
+    /// with the same receiver name share one circuit breaker, even across consumers. By default, a breaker is shared by
+    /// this consumer's subscriptions that have the same destination name.
     #[must_use]
     pub fn receiver(mut self, name: impl Into<String>) -> Self {
         self.receiver = name.into();
         self
     }
 
-    /// Limits the deliveries that may be unacknowledged at once. Default: as many as the destination allows.
+    /// Sets the maximum number of unacknowledged deliveries. The default is the destination's own limit.
     #[must_use]
     pub fn credits(mut self, credits: u32) -> Self {
         self.credits = credits;
         self
     }
 
-    /// Limits memory: no further delivery is sent while the payloads of the unacknowledged ones have this many bytes or
-    /// more. Default: no limit.
+    /// Bounds memory usage: no further delivery is sent while the payloads of the unacknowledged deliveries total at
+    /// least `bytes`. There is no limit by default.
     #[must_use]
     pub fn credit_bytes(mut self, bytes: u32) -> Self {
         self.credit_bytes = bytes;
         self
     }
 
-    /// Names the last delivery that the receiver has stored with its own data: counts as an acknowledgement. After a
-    /// restore it counts up to the branch point; beyond that, nothing is delivered until an operator decides.
+    /// Sets the position of the last delivery that the receiver has stored with its own data. The cluster treats the
+    /// position as an acknowledgment.
+    ///
+    /// After a restore, an older position counts only up to the branch point. If the position is beyond that point,
+    /// nothing is delivered until an operator decides.
     #[must_use]
     pub fn position(mut self, position: Position) -> Self {
         self.position = Some(position);
         self
     }
 
-    /// For a receiver that stores the position of every message that it acknowledges. The [position](Self::position), unless
-    /// one is given, is read from `store` before an interface is subscribed to. From feature level 8 on, the leader also asks
-    /// for the positions of quiet interfaces, and holds a destination whose receiver has lost messages.
+    /// Sets the store from which positions are read, for a receiver that stores the position of every message that it
+    /// acknowledges.
+    ///
+    /// Unless a [position](Self::position) is given, the consumer reads one from `store` before subscribing to an
+    /// interface. From feature level 8 on, the leader also queries the positions of quiet interfaces, and holds a
+    /// destination whose receiver has lost messages.
     #[must_use]
     pub fn position_store(mut self, store: PositionStore) -> Self {
         self.store = Some(store);
         self
     }
 
-    /// Subscribes as a *relay*, which passes messages on to a receiver that cannot discard repeats. It gets a message only
-    /// when the answer to the one before is committed, and its answers survive a change of leader. It calls
-    /// [`Delivery::try_begin`] directly before it sends, and reads [`Subscription::next_event`].
+    /// Subscribes as a *relay*, which passes messages on to a receiver that cannot discard repeats. A relay gets a
+    /// message only after the previous answer is committed, and its answers survive a change of leader. The relay must
+    /// read events with [`Subscription::next_event`], and call [`Delivery::try_begin`] immediately before sending each
+    /// message.
     #[must_use]
     pub fn relay(mut self) -> Self {
         self.is_relay = true;
         self.credits(1)
     }
 
-    /// Name of the destination, also where it was not chosen.
+    /// Returns the name of the destination, which is "default" if none was set.
     fn destination_name(&self) -> &str {
         if self.destination.is_empty() {
             "default"
@@ -200,39 +211,40 @@ impl From<String> for SubscribeTo {
     }
 }
 
-/// State of a subscription.
+/// Whether a subscription currently holds the grant for its destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GrantState {
-    /// No leader has answered yet.
+    /// No leader has responded to the subscription yet, or the consumer is reconnecting.
     Connecting,
-    /// Another consumer holds the grant; this one waits in line.
+    /// Another consumer holds the grant, and this consumer is queued for it.
     Waiting {
-        /// Name of the holder.
+        /// Name of the consumer that holds the grant.
         holder: String,
     },
     /// This consumer holds the grant.
     Granted {
         /// Epoch of the grant: the fencing token.
         epoch: u64,
-        /// Everything through this sequence is done.
+        /// The destination's checkpoint at the time of the grant. Deliveries start after this sequence.
         checkpoint: u64,
     },
     /// The cluster or the consumer ended the subscription.
     Ended,
 }
 
-/// How far a destination is: everything through `sequence` is done, and that is on disk on a quorum.
+/// A destination's committed checkpoint: all sequences up to and including `sequence` are done, and that fact is
+/// durable on a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint<'a> {
     /// Name of the interface.
     pub interface: &'a str,
     /// Name of the destination.
     pub destination: &'a str,
-    /// The last sequence that is done; 0 for none.
+    /// The last sequence that the destination is done with; 0 if there is none yet.
     pub sequence: u64,
 }
 
-/// Function that is called with each checkpoint, if there is one.
+/// The optional callback set by [`ConsumerBuilder::on_checkpoint`].
 #[derive(Clone, Default)]
 struct CheckpointObserver(Option<Arc<OnCheckpoint>>);
 
@@ -268,7 +280,7 @@ pub struct ConsumerBuilder {
 }
 
 impl Cluster {
-    /// Creates a consumer, to be given its subscriptions.
+    /// Returns a builder for a consumer. Subscriptions are added after the consumer has started.
     #[must_use]
     pub fn consumer(&self) -> ConsumerBuilder {
         ConsumerBuilder {
@@ -281,23 +293,23 @@ impl Cluster {
 }
 
 impl ConsumerBuilder {
-    /// Sets the name under which people see the consumer.
+    /// Sets the human-readable name under which operators see the consumer.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Limits the time that [`Consumer::close`] waits for deliveries in hand; then they are revoked. Default 10 s.
+    /// Sets how long [`Consumer::close`] waits for deliveries in flight before revoking them. The default is 10 s.
     #[must_use]
     pub fn close_max(mut self, time: Duration) -> Self {
         self.close_max = time;
         self
     }
 
-    /// Calls `observe` with the checkpoint of every grant, and with each one that follows from acknowledgements once the
-    /// cluster has recorded it; those recorded while the consumer closes are left out. It runs on the consumer's task: it
-    /// must neither wait nor take long.
+    /// Sets a callback that receives the checkpoint of every new grant, and each later checkpoint once the cluster has
+    /// committed the acknowledgment. Checkpoints committed while the consumer closes are omitted. The callback runs on
+    /// the consumer's task, so it must be quick and must not block.
     #[must_use]
     pub fn on_checkpoint(
         mut self,
@@ -307,7 +319,7 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Starts the consumer. It connects with its first subscription. Must be called within a tokio runtime.
+    /// Starts the consumer, which connects when the first subscription is made. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// A setting has an invalid value.
@@ -338,31 +350,32 @@ impl ConsumerBuilder {
     }
 }
 
-/// Receives messages. All its subscriptions share one stream; each one is handled in order, different ones
-/// concurrently.
+/// Receives messages from destinations. All subscriptions of a consumer share one stream. Each subscription is handled
+/// in order, and different subscriptions concurrently.
 ///
-/// Dropping it ends its subscriptions as [`Consumer::close`] does, without waiting.
+/// Dropping the consumer ends its subscriptions as [`Consumer::close`] does, but without waiting.
 pub struct Consumer {
     admin: Admin,
     shared: Arc<ConsumerShared>,
     finished: watch::Receiver<()>,
 }
 
-/// State shared between the consumer, its subscriptions, their deliveries and its task.
+/// State shared between a [`Consumer`], its subscriptions and deliveries, and its background task.
 struct ConsumerShared {
     wanted: Mutex<TaskRequests>,
     numbers: Mutex<Numbers>,
     idle: Mutex<IdlePositions>,
-    /// Notifies the task of a change in `wanted`, or of the consumer's closing.
+    /// Wakes the consumer's task when `requests` changes or the consumer starts closing.
     arrived: Notify,
-    /// Limits the time in which deliveries may be started, and be in hand.
+    /// Bounds the time in which deliveries may be started and may remain in flight.
     lease: Lease,
-    /// The consumer is closing. A subscription without deliveries waits for this and not for the lease, so that a heartbeat
-    /// costs the same however many subscriptions there are.
+    /// True once the consumer is closing. Idle subscriptions wait on this channel rather than on the lease, so that a
+    /// heartbeat does not wake them and its cost is independent of the number of subscriptions.
     closing: watch::Sender<bool>,
 }
 
-/// The numbers of the subscriptions. Offers use them up, so they wrap around in a process that runs for years.
+/// Allocates the numbers that identify subscriptions on the stream. Every accepted offer takes a new number, so the
+/// counter can wrap around in a process that runs for years; numbers still in use are then skipped.
 #[derive(Default)]
 struct Numbers {
     last: u32,
@@ -380,20 +393,21 @@ impl Numbers {
     }
 }
 
-/// Requests to the consumer's task.
+/// Pending requests from a consumer's handles (subscriptions, deliveries and offers) to its background task.
 #[derive(Default)]
 struct TaskRequests {
     subscribe: Vec<Arc<SubscriptionState>>,
-    /// Subscriptions whose position must be read first.
+    /// New subscriptions whose position must be read from the paired store before they are sent to the leader.
     unread: Vec<(PositionStore, Arc<SubscriptionState>)>,
     check_positions: bool,
     unsubscribe: Vec<u32>,
+    /// Offers that the owner of a prefix has declined.
     yields: Vec<v1::Offer>,
-    /// Subscriptions that were dropped while a delivery was in hand.
+    /// Subscriptions that were dropped while a delivery was in flight.
     lingering: Vec<Arc<SubscriptionState>>,
-    /// Subscriptions with answers to send.
+    /// Subscriptions that have answers to send.
     answers: Vec<Arc<SubscriptionState>>,
-    /// The answers must not wait until there are more of them.
+    /// True if the answers must be sent at once instead of being batched.
     urgent: bool,
 }
 
@@ -410,7 +424,8 @@ impl ConsumerShared {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the position of a subscription that can end as idle, unless the receiver stores it.
+    /// Saves a subscription's position in memory, for use when the destination is offered again. Applies only to
+    /// subscriptions that have an idle timeout and no position store.
     fn remember(&self, subscription: &SubscriptionState) {
         let to = &subscription.to;
         if to.idle_after.is_some()
@@ -425,7 +440,8 @@ impl ConsumerShared {
         self.subscribe_after(to.position, to)
     }
 
-    /// Subscribes for a receiver that has everything through `handled`.
+    /// Creates a subscription for a receiver that has already handled everything up to and including the position
+    /// `handled`.
     fn subscribe_after(
         self: &Arc<Self>,
         handled: Option<Position>,
@@ -454,24 +470,24 @@ impl ConsumerShared {
         *self.closing.borrow()
     }
 
-    /// Asks the task to return a subscription's grant; no delivery of it is in hand any more.
+    /// Asks the consumer's task to return the grant of subscription `number`, which must have no delivery in flight.
     fn give_back(&self, number: u32) {
         self.wanted().unsubscribe.push(number);
         self.arrived.notify_one();
     }
 
     fn close(&self) {
-        // Wakes subscriptions that wait for a delivery.
+        // Wake the subscriptions that are waiting for a delivery.
         self.closing.send_replace(true);
         self.arrived.notify_one();
-        // Wakes those that have one and may not begin with it.
+        // Wake the subscriptions that have a delivery and are waiting for the lease before starting it.
         self.lease.wake_all();
     }
 }
 
 impl Consumer {
-    /// Subscribes. Deliveries arrive once this consumer holds the grant; while another one holds it, this one waits in
-    /// line.
+    /// Subscribes to one destination. Deliveries arrive once this consumer holds the grant. While another consumer
+    /// holds the grant, this one is queued for it.
     #[must_use = "dropping it gives the grant back"]
     pub fn subscribe(&self, to: impl Into<SubscribeTo>) -> Subscription {
         let to = to.into();
@@ -486,15 +502,16 @@ impl Consumer {
         Subscription::new(refused, Arc::clone(&self.shared))
     }
 
-    /// Subscribes to a [prefix](SubscribeTo::prefix). Offers arrive once this consumer owns it. Needs feature level 8.
+    /// Subscribes to a [prefix](SubscribeTo::prefix). Offers arrive once this consumer owns the prefix. Needs feature
+    /// level 8.
     #[must_use = "dropping it gives the prefix back"]
     pub fn subscribe_prefix(&self, to: impl Into<SubscribeTo>) -> PrefixSubscription {
         PrefixSubscription(self.shared.subscribe(to.into().into_prefix()))
     }
 
-    /// Handles several subscriptions with one handler: each one in order, different ones concurrently. Returns when the
-    /// consumer is closed, or with the first subscription's error. Not for `tokio::spawn`: there, give each
-    /// subscription a task of its own, see [`Subscription::run`].
+    /// Runs several subscriptions with one handler. Each subscription is handled in order, and different subscriptions
+    /// concurrently. Returns when the consumer is closed, or as soon as a subscription fails. The future cannot be
+    /// passed to `tokio::spawn`; to spawn, give each subscription its own task with [`Subscription::run`].
     ///
     /// # Errors
     /// The cluster ended a subscription.
@@ -521,14 +538,15 @@ impl Consumer {
         Ok(())
     }
 
-    /// Has the leader check all positions in this consumer's [stores](SubscribeTo::position_store), in the background. Call it
-    /// after reconnecting to the receiver's database, which may have lost commits. Does nothing below feature level 8.
+    /// Asks the leader to verify, in the background, all positions in this consumer's
+    /// [stores](SubscribeTo::position_store). Call this after reconnecting to the receiver's database, which may have
+    /// lost commits. Does nothing below feature level 8.
     pub fn check_positions(&self) {
         self.shared.wanted().check_positions = true;
         self.shared.arrived.notify_one();
     }
 
-    /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: see
+    /// Adds a note to a message's history, for a remark that the receiver made after the delivery was acknowledged. See
     /// [`Admin::note_delivery`].
     ///
     /// # Errors
@@ -550,8 +568,8 @@ impl Consumer {
             .await
     }
 
-    /// Like [`Consumer::note`], with the code and the whole of the receiver's reply. The codes AE, AR, CE and CR reject
-    /// the message, which is a problem until an operator has dealt with it.
+    /// Like [`Consumer::note`], but stores the receiver's whole reply along with the code. The HL7 codes AE, AR, CE and
+    /// CR are late rejections, which the status shows as a problem until an operator deals with them.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -576,10 +594,11 @@ impl Consumer {
         self.admin.note_delivery(note).await
     }
 
-    /// Ends the hold on a message whose receiver has answered after all: it is delivered again, so that whoever
-    /// remembers the receiver's answer can give it, and need not send the message. Waits until a grant follows the
-    /// hold. Does nothing where that is another consumer's, which would send it, where an operator has decided, or
-    /// after a restore.
+    /// Ends the hold on a message whose receiver has replied late. The message is then delivered to this consumer
+    /// again, so that the handler can answer with the remembered reply instead of resending the message.
+    ///
+    /// First waits for the grant that follows the hold. Does nothing if that grant goes to another consumer (which
+    /// would resend the message), if an operator has already decided, or after a restore.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -604,7 +623,8 @@ impl Consumer {
         self.admin.resume(request).await.map(|_turn| ())
     }
 
-    /// Returns when the cluster, having answered, has been silent for so long that other consumers may soon get all grants.
+    /// Waits until the consumer's lease expires: the cluster has stopped answering heartbeats for so long that other
+    /// consumers may soon get all grants. If the lease is not currently valid, first waits until it is.
     pub async fn lapsed(&self) {
         let lease = &self.shared.lease;
         let mut watch = lease.watch();
@@ -614,14 +634,17 @@ impl Consumer {
         lease.ended().await;
     }
 
-    /// Starts no more deliveries, waits for those in hand and their answers, and returns the grants. A delivery that is
-    /// in hand for too long is revoked, see [`Delivery::revoked`]; if its handler does not drop it then, the grant is
-    /// not returned but left to end for want of heartbeats. Without a connection it looks for a leader for 3 s at most.
-    /// Call it before the process exits: a grant that is not returned counts as a repeat of the message in flight.
+    /// Stops starting deliveries, waits for those in flight and their answers, and returns the grants to the cluster.
+    ///
+    /// A delivery that stays in flight for too long is revoked; see [`Delivery::revoked`]. If the handler still does
+    /// not drop the delivery, the grant is not returned, and expires when the heartbeats stop. A disconnected consumer
+    /// searches for a leader for at most 3 s.
+    ///
+    /// Call this before the process exits. If a grant is not returned, the message in flight counts as a repeat.
     pub async fn close(&self) {
         self.shared.close();
         let mut finished = self.finished.clone();
-        // The task never sends on this channel; it signals its end by dropping its side.
+        // The task never sends on this channel, and signals that it has finished by dropping the sender.
         let _ = finished.changed().await;
     }
 }

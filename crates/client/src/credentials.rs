@@ -1,4 +1,4 @@
-//! Whom a client trusts, and how it authenticates.
+//! A client's credentials: the CAs that it trusts, and the certificate or token with which it authenticates.
 
 use crate::error::{ConnectError, Refusal};
 use ordo_tls::{Connector, Protocol, Reload, Settings};
@@ -14,12 +14,15 @@ use tonic::{Request, Status};
 
 /// The CAs that a client trusts, and its certificate or token. The default is plaintext without an identity.
 ///
-/// Files are read again for every new connection and after a refusal of the credentials, so they can be replaced while
-/// the program runs. If a new file cannot be used, that is logged and the previous contents stay in use. A stream or
-/// call whose credentials are refused is retried if the files have changed since it began, and fails otherwise.
-/// Once a token file has worked, the client waits for its renewal if the token has expired or is unknown, as it would
-/// wait for a leader. A revoked token is not waited for. With a new token in the file, the client stays the same worker,
-/// consumer and producer session. [`Cluster::follow_token_file`](crate::Cluster::follow_token_file) moves open streams to it.
+/// The files are read again for every new connection and whenever a node refuses the credentials, so they can be
+/// replaced while the program runs. If a new file cannot be used, the error is logged and the previous contents stay in
+/// use. A stream or call whose credentials are refused is retried if the files have changed since it began, and fails
+/// otherwise.
+///
+/// Once a token file has worked, a client whose token has expired or is unknown waits for a new one in the file, just
+/// as it would wait for a leader. The client does not wait if the token was revoked. With a new token in the file, the
+/// client remains the same worker, consumer and producer session.
+/// [`Cluster::follow_token_file`](crate::Cluster::follow_token_file) moves open streams to the new token.
 ///
 /// ```no_run
 /// # use ordo_client::{Cluster, Credentials};
@@ -62,28 +65,30 @@ impl Credentials {
         self
     }
 
-    /// Expects this name in the certificate of every node, instead of the host in its address. Needs a [CA](Self::ca).
+    /// Expects this name in the certificate of every node, instead of the host in the node's address. Needs a
+    /// [CA](Self::ca).
     #[must_use]
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
     }
 
-    /// Sends the token in this file, instead of any token set before. Without TLS it is sent only to loopback addresses.
+    /// Sends the token in this file, instead of any token set before. Without TLS the token is sent only to loopback
+    /// addresses.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.token = Some(Token::File(path.into()));
         self
     }
 
-    /// Sends this token, instead of any token set before. Without TLS it is sent only to loopback addresses.
+    /// Sends this token, instead of any token set before. Without TLS the token is sent only to loopback addresses.
     #[must_use]
     pub fn token(mut self, secret: Secret) -> Self {
         self.token = Some(Token::Value(secret));
         self
     }
 
-    /// Reads and checks the files.
+    /// Reads and validates the credential files.
     pub(crate) fn load(self) -> Result<LoadedCredentials, ConnectError> {
         let tls = self.tls()?;
         let (secret, token_file) = match self.token {
@@ -92,7 +97,7 @@ impl Credentials {
             Some(Token::File(path)) => {
                 let secret = Secret::read(&path);
                 let secret = secret.map_err(|error| ConnectError::setting("token_file", error))?;
-                // A pipe can be read only once.
+                // Keep the path for reloading only if it is a regular file, because a pipe can be read only once.
                 (Some(secret), path.is_file().then_some(path))
             }
         };
@@ -153,10 +158,11 @@ pub(crate) struct LoadedCredentials {
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) has_token: bool,
     has_worked: AtomicBool,
-    /// True once a task checks each new token of the token file before it is used.
+    /// True once `follow_token_file` is running, which checks each new token in the file before the client uses it.
     pub(crate) is_followed: AtomicBool,
     pub(crate) token_file: Option<PathBuf>,
-    /// Streams that began with a lower version of the files than this one end, and are opened again.
+    /// The minimum credentials version for open streams. A stream that began with a lower version is closed and
+    /// reopened.
     pub(crate) renewals: watch::Sender<u64>,
     current: Mutex<Current>,
 }
@@ -166,26 +172,28 @@ pub(crate) struct Tls {
     pub(crate) server_name: Option<String>,
 }
 
+/// The reloadable part of the credentials: the token in use, and the version of the files.
 struct Current {
-    /// Number of times that the files have changed.
+    /// Number of times that a reload has found changed credential files.
     version: u64,
     bearer: Bearer,
-    /// The error that was last logged.
+    /// The last logged error from reading the token file, so that the same error is not logged again.
     token_error: Option<SecretError>,
-    /// The version whose refusal was last logged.
+    /// The credentials version whose refusal was last logged, so that a refusal is logged once per version.
     refused_version: Option<u64>,
 }
 
 impl LoadedCredentials {
-    /// The version of the files in use.
+    /// Returns the version of the credentials in use, which rises whenever changed files are loaded.
     pub(crate) fn version(&self) -> u64 {
         self.current().version
     }
 
-    /// Reads the files again, and returns the version and the token that are in use then. It blocks. A followed
-    /// token file is read only if the token in use `must_go`, since the file's token may not have passed its check.
+    /// Rereads the credential files with blocking I/O, and returns the resulting version and token. While
+    /// `follow_token_file` is running, the token file is reread only if `must_go` is true, meaning that the current
+    /// token has to be replaced, because the file's token may not have been checked yet.
     pub(crate) fn reload(&self, must_go: bool) -> (u64, Bearer) {
-        // Locked throughout, so that no caller sees new files under the old version.
+        // Hold the lock throughout, so that no caller sees the new files with the old version.
         let mut current = self.current();
         if self.tls.as_ref().is_some_and(|tls| tls.connector.reload()) {
             current.version += 1;
@@ -198,17 +206,18 @@ impl LoadedCredentials {
         (current.version, current.bearer.clone())
     }
 
-    /// Returns true if new calls carry this token.
+    /// Returns true if `secret` is the token that new calls carry.
     pub(crate) fn uses(&self, secret: &Secret) -> bool {
         self.current().bearer.current == Some(authorization(secret))
     }
 
-    /// Records that a node has accepted a call.
+    /// Records that a node has accepted a call with these credentials.
     pub(crate) fn accepted(&self) {
         self.has_worked.store(true, Ordering::Relaxed);
     }
 
-    /// Returns true, and logs it once for each token, if the client should wait for a new token in its file.
+    /// Returns true if, after `refusal`, the client should wait for a new token in the token file: the file has worked
+    /// before, and the token is now expired or unknown. Logs an error once per token.
     pub(crate) fn awaits_renewal(&self, refusal: &Refusal) -> bool {
         let is_renewable = matches!(
             refusal.reason,
@@ -231,7 +240,9 @@ impl LoadedCredentials {
 }
 
 impl Current {
-    /// `has_worked` says that a node has accepted a call, so that the client may hold grants or assignments.
+    /// Switches to the token just read from the file if it has changed, or logs why the file could not be read. If
+    /// `has_worked`, the client may hold grants or assignments under the old token's identity, so that token is kept in
+    /// `bearer.first`.
     fn take_token(&mut self, read: Result<Secret, SecretError>, has_worked: bool) {
         match &read {
             Ok(secret) => {
@@ -239,7 +250,8 @@ impl Current {
                 if current != self.bearer.current {
                     tracing::info!("reloaded the token file");
                     let replaced = std::mem::replace(&mut self.bearer.current, current);
-                    // A renewed JWT has the same identity, and two of them may exceed the limit on a request's headers.
+                    // Do not keep a replaced JWT. The renewed one has the same identity, and two JWTs may exceed the
+                    // size limit for a request's headers.
                     let replaced = replaced
                         .filter(|value| has_worked && !is_jwt(&value.as_bytes()[SCHEME.len()..]));
                     self.bearer.first = self.bearer.first.take().or(replaced);
@@ -255,11 +267,12 @@ impl Current {
     }
 }
 
-/// Adds the token, if there is one, to each call.
+/// An interceptor that adds the bearer token, if there is one, to each call.
 #[derive(Clone, Default)]
 pub(crate) struct Bearer {
     current: Option<AsciiMetadataValue>,
-    /// The first token that the token file had while the client worked, once it is replaced.
+    /// The first working token from the token file, once that token has been replaced. Sent only so that the client's
+    /// worker, consumer and session ids stay in the namespace of the old token's identity; it grants nothing.
     first: Option<AsciiMetadataValue>,
 }
 
@@ -286,7 +299,7 @@ impl Interceptor for Bearer {
 fn authorization(secret: &Secret) -> AsciiMetadataValue {
     let value = AsciiMetadataValue::try_from(format!("{SCHEME}{}", secret.expose()));
     let mut value = value.expect("a secret is printable ASCII");
-    // Keeps it out of debug output and of HTTP/2's compression tables.
+    // Keeps the token out of debug output and out of HTTP/2's header compression tables.
     value.set_sensitive(true);
     value
 }

@@ -27,16 +27,19 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::{BoxError, ServiceExt, service_fn};
 
-/// Time limit for a handshake. A frozen node accepts connections, and a call must have time left for another node.
+/// Timeout for a TLS handshake. A frozen node still accepts TCP connections, and a call needs time left to try another
+/// node.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
-/// Refused callers after which a shared connection takes no new calls. A node closes a connection on which it has had to
-/// reset 256 calls, which would also end the calls of everyone else who uses it.
+/// Number of calls refused for their caller's credentials or rate after which a shared connection is replaced. A node
+/// closes a connection on which it has had to reset 256 calls, which would also abort the calls of all other users of
+/// that connection.
 const REFUSED_MAX: u32 = 64;
 
 /// A channel that adds [`CallMetadata`] to every call, and checks the node's incarnation.
 pub(crate) type Transport = InterceptedService<Fenced, CallMetadata>;
 
-/// The client's token, and the leader that it does not reach.
+/// An interceptor that adds two things to each call: the client's token, and the address of the leader if the client
+/// cannot reach it.
 #[derive(Clone)]
 pub(crate) struct CallMetadata {
     bearer: Bearer,
@@ -52,24 +55,27 @@ impl Interceptor for CallMetadata {
     }
 }
 
+/// Creates channels to nodes, with the client's credentials, DNS cache and incarnation fence.
 pub(crate) struct Dialer {
-    /// Replaces TCP and TLS.
+    /// A custom connector that replaces the built-in TCP and TLS, if one is set.
     custom: Option<Box<dyn Connect>>,
     pub(crate) credentials: Arc<LoadedCredentials>,
     pub(crate) fence: Fence,
     resolver: Arc<Resolver>,
 }
 
-/// The address of a channel, and the version of the credentials that it uses.
+/// The context in which a channel was dialed: the node's address and the version of the credentials. Used to interpret
+/// the channel's errors, and to tell when it is outdated.
 #[derive(Clone)]
 pub(crate) struct Dialed {
     address: Arc<str>,
     version: u64,
-    /// The token of that version.
+    /// The client's token at the time of dialing.
     bearer: Bearer,
-    /// False if the calls carry another caller's token instead.
+    /// True if calls carry the token of the client's credentials; false if they carry one set by `Cluster::with_token`.
     pub(crate) sends_own_token: bool,
-    /// Number of calls on the channel whose callers were refused.
+    /// Number of calls on this channel that were refused because of the caller's credentials, a rate limit or an
+    /// unavailable identity provider.
     refused: Arc<AtomicU32>,
     credentials: Arc<LoadedCredentials>,
     fence: Fence,
@@ -95,7 +101,8 @@ impl Dialer {
         })
     }
 
-    /// Checks that `address` is valid, and that the credentials may be used with it.
+    /// Returns the endpoint for `address`, after checking that the address is valid and compatible with the
+    /// credentials.
     pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, ConnectError> {
         let endpoint = endpoint(address)?;
         if self.custom.is_some() {
@@ -110,7 +117,7 @@ impl Dialer {
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
         match (scheme.as_deref(), self.credentials.tls.is_some()) {
             (Some("https"), true) => Ok(endpoint),
-            // Only the `:scheme` of the requests changes.
+            // Setting the origin only changes the `:scheme` of the requests to `https`.
             (None, true) => {
                 let origin = format!("https://{address}").parse::<Uri>();
                 Ok(endpoint.origin(origin.map_err(|error| invalid(&error.to_string()))?))
@@ -124,7 +131,7 @@ impl Dialer {
         }
     }
 
-    /// Checks that a token may be sent to `address`.
+    /// Checks that a token may be sent to `address`, which requires an encrypted or local connection.
     pub(crate) fn check_token(&self, address: &str) -> Result<(), ConnectError> {
         let is_encrypted = self.custom.is_some() || self.credentials.tls.is_some();
         if is_encrypted || is_local(address, endpoint(address)?.uri()) {
@@ -136,7 +143,7 @@ impl Dialer {
         }
     }
 
-    /// Resolves the name of a node now, since DNS may be down by the time that it leads.
+    /// Resolves and caches a node's DNS name now, because DNS may be down by the time that node becomes the leader.
     pub(crate) fn prefetch(&self, address: &str) {
         if let Some(name) = name_in(address)
             && self.custom.is_none()
@@ -177,7 +184,7 @@ impl Dialer {
 }
 
 impl Dialed {
-    /// Makes the calls on `channel` carry `token`, or else that of the credentials.
+    /// Wraps `channel` so that its calls carry `token`, or the credentials' own token for `None`.
     pub(crate) fn transport(
         &self,
         channel: Fenced,
@@ -191,7 +198,7 @@ impl Dialed {
         InterceptedService::new(channel, metadata)
     }
 
-    /// Adds to the text of a connection's failure that DNS fails too, if it does.
+    /// Appends the current DNS failure for this node's name, if there is one, to the text of a connection error.
     pub(crate) fn explain(&self, text: String) -> String {
         match name_in(&self.address).and_then(|name| self.resolver.trouble(&name)) {
             Some(trouble) => format!("{text}; {trouble}"),
@@ -199,19 +206,21 @@ impl Dialed {
         }
     }
 
-    /// Returns true if no newer credentials have been read, and the node has not refused too many callers.
+    /// Returns true if the channel may be reused: no newer credentials have been loaded, and the node has not refused
+    /// too many calls on it.
     pub(crate) fn is_current(&self) -> bool {
         self.version == self.credentials.version()
             && self.refused.load(Ordering::Relaxed) < REFUSED_MAX
     }
 
-    /// Resolves with the reason to end a stream on this channel, once the client moves its streams to a newer token.
+    /// Waits until the client moves its streams to a newer token, and returns the refusal with which to end a stream on
+    /// this channel.
     pub(crate) async fn token_replaced(&self) -> Refusal {
         if self.credentials.token_file.is_none() || !self.sends_own_token {
             return std::future::pending().await;
         }
         let mut renewals = self.credentials.renewals.subscribe();
-        // The sender is part of the credentials.
+        // This cannot fail, because `self.credentials` owns the sender.
         let _ = renewals.wait_for(|version| *version > self.version).await;
         Refusal {
             renewal: Some(Renewal::Done),
@@ -219,20 +228,23 @@ impl Dialed {
         }
     }
 
-    /// Fails if the client has seen a higher incarnation than this one, which a stream on this channel began with.
+    /// Fails if the client has seen a higher incarnation than `incarnation`, the one with which a stream on this
+    /// channel began.
     pub(crate) fn check_incarnation(&self, incarnation: u32) -> Result<(), Refusal> {
         let checked = self.fence.check(&self.address, incarnation);
         checked.map_err(|old| old.to_status().into())
     }
 
-    /// Converts the failure of a call or stream on this channel. If other credentials might help, it checks for them.
+    /// Converts the error of a call or stream on this channel into a `Refusal`. If the credentials may be the cause,
+    /// rereads their files, and marks the refusal as retryable if new ones were found or are expected.
     pub(crate) fn refusal(&self, status: Status) -> Refusal {
         let is_from_transport = status.source().is_some();
         let mut refusal = Refusal::from(status);
         if is_from_transport {
             refusal.text = self.explain(format!("{}: {}", self.address, refusal.text));
         }
-        // Repeated failures to authenticate are answered with a rate limit.
+        // A rate limit may also mean bad credentials, because nodes respond with one to repeated authentication
+        // failures.
         if refusal.is_about_credentials() || refusal.reason == Reason::RateLimited {
             let is_invalid = self.sends_own_token && refusal.reason != Reason::PermissionDenied;
             if self.credentials.reload(is_invalid).0 != self.version {
@@ -253,10 +265,12 @@ impl Dialed {
 }
 
 impl ConnectError {
-    /// The refusal that stands for an address that cannot be dialed. `code` applies if the address is invalid.
+    /// Converts the error for an address that cannot be dialed into a `Refusal`, with the status `code` if the address
+    /// is invalid.
     pub(crate) fn into_refusal(self, code: Code) -> Refusal {
         match self {
-            // Another node may be on loopback.
+            // Treat this like a refused handshake, so that other nodes are tried. One of them may have a loopback
+            // address.
             Self::PlaintextToken { .. } => {
                 Refusal::of_handshake(Handshake::Refused, self.to_string())
             }
@@ -276,7 +290,7 @@ fn is_local(address: &str, uri: &Uri) -> bool {
         || host(uri).parse().is_ok_and(is_loopback)
 }
 
-/// The DNS name in an address, if it has one.
+/// Returns the DNS name in `address`; `None` for an IP address or a Unix socket.
 fn name_in(address: &str) -> Option<String> {
     if is_unix(address) {
         return None;
@@ -291,7 +305,7 @@ fn is_unix(address: &str) -> bool {
 }
 
 fn tcp_channel(endpoint: Endpoint, resolver: Arc<Resolver>, tls: Option<Arc<Tls>>) -> Channel {
-    // The endpoint's limit would cover all steps, which have their own.
+    // The endpoint's timeout covers DNS, TCP and TLS together. Each step has its own timeout, so allow their sum.
     let endpoint = endpoint.connect_timeout(RESOLVE_WITHIN + CONNECT_WITHIN + HANDSHAKE_WITHIN);
     let connect = move |uri| connect(Arc::clone(&resolver), tls.clone(), uri);
     endpoint.connect_with_connector_lazy(service_fn(connect))

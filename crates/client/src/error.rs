@@ -1,6 +1,6 @@
 //! Errors of this crate, one narrow enum per operation.
 //!
-//! Two cases are kept apart everywhere: a call that certainly changed nothing (`Unsent`, `Refused`), and one whose
+//! Every enum distinguishes two cases: a call that certainly changed nothing (`Unsent`, `Refused`), and one whose
 //! outcome is unknown.
 
 use ordo_tls::{Cause, HandshakeError};
@@ -17,7 +17,7 @@ use tonic_types::StatusExt;
 pub struct FieldViolation {
     /// Path of the field in the request.
     pub field: String,
-    /// The value, and the allowed values.
+    /// A description of the invalid value and of the allowed values.
     pub text: String,
 }
 
@@ -26,48 +26,48 @@ pub struct FieldViolation {
 pub struct Refusal {
     /// Machine-readable reason; [`Reason::Unspecified`] if no node gave one because the connection failed.
     pub reason: Reason,
-    /// Explanation for people; never contains payload.
+    /// Human-readable explanation. Never contains a payload.
     pub text: String,
-    /// Time after which a new try makes sense, if the node named one.
+    /// How long to wait before retrying, if the node suggested a delay.
     pub retry_after: Option<Duration>,
     /// The leader's public address, if the node named it.
     pub leader: Option<String>,
-    /// Errors in the request, field by field.
+    /// The invalid fields of the request, if any.
     pub fields: Box<[FieldViolation]>,
-    /// For [`Reason::ProducerGap`]: the number that is expected.
+    /// For [`Reason::ProducerGap`]: the producer sequence that the cluster expects next.
     pub expected_producer_sequence: Option<u64>,
     /// For [`Reason::ConflictingPayload`]: the sequence of the message that has the same id.
     pub sequence: Option<u64>,
     /// Corresponding gRPC status code.
     pub code: Code,
-    /// The request certainly never reached a node.
+    /// True if the request certainly never reached a node.
     pub(crate) unsent: bool,
-    /// Set if no secure connection to the node came about.
+    /// Set if a secure connection to the node could not be established.
     pub(crate) handshake: Option<Handshake>,
-    /// Set if other credentials may be accepted.
+    /// Set if the credentials were refused or replaced, but a retry with newer ones may succeed.
     pub(crate) renewal: Option<Renewal>,
 }
 
-/// Why refused credentials are tried again.
+/// Why a request whose credentials were refused is worth retrying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
-    /// The files have changed since the refused channel read them.
+    /// Newer credentials have been loaded since the refused channel was dialed.
     Done,
-    /// The token file has worked before.
+    /// The token file has worked before, so the client waits for a new token to be written to it.
     Awaited,
 }
 
-/// How a handshake failed.
+/// How a TLS handshake failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Handshake {
-    /// It stalled, or the connection ended.
+    /// The handshake timed out, or the connection closed.
     Interrupted,
-    /// It will fail again until a certificate or a setting changes at one end.
+    /// The handshake will keep failing until a certificate or a setting changes at one end.
     Refused,
 }
 
 impl Refusal {
-    /// Creates the refusal of a single item in a frame.
+    /// Creates a refusal from the reason code and text that a node returned for a single item of a frame or batch.
     pub(crate) fn of_item(reason: i32, text: String, retry_after_ms: u64) -> Self {
         let reason = Reason::try_from(reason).unwrap_or(Reason::Unspecified);
         Self {
@@ -85,7 +85,7 @@ impl Refusal {
         }
     }
 
-    /// Creates a refusal for a failure that this library found itself, on the way to a node.
+    /// Creates a refusal for a failure that this library detected itself, rather than one that a node reported.
     pub(crate) fn local(code: Code, text: impl Into<String>) -> Self {
         Self {
             reason: Reason::Unspecified,
@@ -102,8 +102,8 @@ impl Refusal {
         }
     }
 
-    /// Creates the refusal for a failed handshake. It is transient: another node, or this one after a restart, may accept
-    /// the client.
+    /// Creates the refusal for a failed handshake. The refusal is transient, because another node, or the same node
+    /// after a restart, may accept the client.
     pub(crate) fn of_handshake(handshake: Handshake, text: String) -> Self {
         Self {
             unsent: true,
@@ -126,7 +126,7 @@ impl Refusal {
             )
     }
 
-    /// Returns true if the same request may succeed later, unchanged.
+    /// Returns true if retrying the same request later may succeed.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self.reason {
@@ -143,7 +143,7 @@ impl Refusal {
             | Reason::Superseded
             | Reason::OldIncarnation
             | Reason::OutcomeUnknown => true,
-            // Another node may be a member, and this one may become one at any moment.
+            // Transient, because another node may be a cluster member, and this node may become one at any moment.
             Reason::NotInitialized => true,
             Reason::Unspecified => matches!(
                 self.code,
@@ -159,7 +159,7 @@ impl Refusal {
         }
     }
 
-    /// Returns true if no node will ever take a stream of this client.
+    /// Returns true if the refusal is permanent for all nodes, so that reopening the stream is pointless.
     pub(crate) fn is_final(&self) -> bool {
         self.renewal.is_none()
             && matches!(
@@ -171,8 +171,8 @@ impl Refusal {
             )
     }
 
-    /// Returns true if the request was certainly not executed, so that it can be repeated even if it must not run
-    /// twice.
+    /// Returns true if the request was certainly not executed, so that it is safe to retry even if it is not
+    /// idempotent.
     pub(crate) fn is_certainly_unexecuted(&self) -> bool {
         self.unsent
             || self.is_about_credentials()
@@ -195,7 +195,8 @@ impl fmt::Display for Refusal {
             Reason::Unspecified => write!(f, "{} ({:?})", self.text, self.code)?,
             reason => write!(f, "{} ({})", self.text, reason.as_str_name())?,
         }
-        // A node's text already is that of the first violation.
+        // Skip the violation whose text was already printed, because a node uses the first violation as the refusal's
+        // text.
         let others = self.fields.iter().filter(|v| v.text != self.text);
         for violation in others {
             write!(f, "; {}: {}", violation.field, violation.text)?;
@@ -216,7 +217,7 @@ impl From<Status> for Refusal {
             (_, text) => text,
         };
         let mut refusal = Self::local(status.code(), text);
-        // Generic texts such as "transport error" have their cause further down.
+        // Append the underlying causes, because generic texts such as "transport error" do not explain the failure.
         for cause in causes(&status).filter(|cause| !cause.is::<tonic::transport::Error>()) {
             let cause = cause.to_string();
             if !refusal.text.contains(&cause) {
@@ -249,15 +250,15 @@ impl From<Status> for Refusal {
     }
 }
 
-/// Returns true if a channel failed to connect: it connects on first use, so the failure appears as the status of a
-/// call.
+/// Returns true if `status` shows that the request was never sent because the connection failed. Channels connect
+/// lazily, so such a failure appears as the status of a call.
 fn failed_to_connect(status: &Status) -> bool {
-    // hyper's text for a request that it had not begun to send when the connection closed.
+    // This is hyper's error text for a request that was still queued, and so unsent, when the connection closed.
     let was_queued = status.source().is_some() && status.message() == "operation was canceled";
     was_queued || causes(status).any(|cause| cause.is::<tonic::ConnectError>())
 }
 
-/// The errors behind a status. One that a node sent has none.
+/// Returns the chain of errors that caused `status`. The chain is empty for a status that a node sent.
 fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(status.source(), |&error| error.source())
 }
@@ -288,15 +289,15 @@ pub enum ConnectError {
     Address {
         /// The address as given.
         address: String,
-        /// Explanation.
+        /// Why the address is invalid.
         text: String,
     },
     /// A part of the credentials cannot be used.
     #[error("{setting}: {text}")]
     Credentials {
-        /// `ca`, `certificate`, `key`, `server_name` or `token_file`.
+        /// The setting at fault: `ca`, `certificate`, `key`, `server_name` or `token_file`.
         setting: &'static str,
-        /// Explanation; never contains a secret.
+        /// Why the setting cannot be used. Never contains a secret.
         text: String,
     },
     /// A token would travel over the network unencrypted.
@@ -304,7 +305,7 @@ pub enum ConnectError {
         "a token is not sent in plaintext to {address:?}, which is not a loopback address; give the CA of the nodes' certificates to use TLS"
     )]
     PlaintextToken {
-        /// The address as given, or as a node named it.
+        /// The address as configured, or as reported by a node.
         address: String,
     },
 }
@@ -327,24 +328,25 @@ pub enum ConfigError {
     Field {
         /// Name of the setting.
         field: &'static str,
-        /// The value, and the allowed values.
+        /// A description of the invalid value and of the allowed values.
         text: String,
     },
 }
 
-/// Reasons why a message has no sequence, or may have none.
+/// Reasons why sending a message failed, or why it is unknown whether the message was accepted.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// Refused without changing anything: permanently, or temporarily if the producer gives up on such refusals.
+    /// The cluster refused the message, and nothing changed. The refusal is either permanent, or transient with a
+    /// producer that is configured not to retry.
     #[error("refused: {0}")]
     Refused(Box<Refusal>),
-    /// Not sent: one of its fields is invalid.
+    /// Not sent: a field of the message is invalid.
     #[error("not sent: {field}: {text}")]
     Invalid {
         /// Name of the field.
         field: &'static str,
-        /// The value, and the allowed values.
+        /// A description of the invalid value and of the allowed values.
         text: String,
     },
     /// Not sent: the producer's queue is full. `enqueue` waits for capacity.
@@ -352,17 +354,17 @@ pub enum SendError {
         "not sent: the producer's queue is full (limit {limit_bytes} bytes); retry later, or use `enqueue` to wait for capacity"
     )]
     QueueFull {
-        /// Configured limit, in bytes.
+        /// The configured size limit of the queue, in bytes.
         limit_bytes: usize,
     },
     /// Not sent: the producer is closed.
     #[error("not sent: the producer is closed")]
     Closed,
-    /// Not sent: no leader was found in the time allowed.
+    /// Not sent: no leader was found before the timeout.
     #[error("not sent: no leader was found before the timeout; last error: {0}")]
     Unsent(Box<Refusal>),
-    /// Sent, but not answered. If it is sent again under the same `message_id`, it gets the answer that the first try
-    /// would have had.
+    /// The message was sent, but no response arrived. Sending it again with the same `message_id` is safe, and returns
+    /// the result that the first attempt would have had.
     #[error("sent, outcome unknown: {0}")]
     OutcomeUnknown(Box<Refusal>),
 }
@@ -371,13 +373,13 @@ pub enum SendError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// Refused without changing anything.
+    /// The call was refused, and nothing changed.
     #[error("{0}")]
     Refused(Box<Refusal>),
-    /// Not executed: no node could do so in the time allowed, or the handshake fails with every node.
+    /// The call was not executed: no node could serve it before the timeout, or the handshake failed with every node.
     #[error("not executed: {why}{0}", why = why_unsent(.0))]
     Unsent(Box<Refusal>),
-    /// Unknown whether it was executed.
+    /// The call may or may not have been executed.
     #[error("outcome unknown, the request may have been executed: {0}")]
     OutcomeUnknown(Box<Refusal>),
 }
@@ -390,7 +392,7 @@ fn why_unsent(last: &Refusal) -> &'static str {
 }
 
 impl CallError {
-    /// The last refusal, by a node or on the way to it.
+    /// Returns the refusal of the last attempt, which came from a node or from a failure to reach one.
     #[must_use]
     pub fn refusal(&self) -> &Refusal {
         match self {
@@ -405,18 +407,19 @@ impl CallError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
-    /// It could not start.
+    /// The worker could not start, because of an invalid setting.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The cluster refuses this worker permanently.
     #[error("refused: {0}")]
     Refused(Box<Refusal>),
-    /// The drain ended without a node that took the last reports; those messages will be worked on again.
+    /// The worker finished draining, but no leader acknowledged its last reports. Those messages will be processed
+    /// again.
     #[error("drained, but no leader acknowledged {count} reports; last error: {last}")]
     ReportsUnanswered {
-        /// Number of unanswered reports.
+        /// Number of unacknowledged reports.
         count: usize,
-        /// Reason why the last try failed.
+        /// Why the last attempt to send the reports failed.
         last: Box<Refusal>,
     },
     /// The worker's task was aborted.
@@ -428,8 +431,8 @@ pub enum WorkError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumeError {
-    /// The cluster ended it permanently: unknown interface or destination, a position that does not fit, a later
-    /// subscription of the same consumer.
+    /// The cluster ended the subscription permanently, for example because the interface or destination is unknown, the
+    /// position is invalid, or a later subscription of the same consumer replaced it.
     #[error("subscription ended: {0}")]
     Ended(Box<Refusal>),
     /// The consumer is closed.
@@ -437,7 +440,7 @@ pub enum ConsumeError {
     Closed,
 }
 
-/// An empty list given to [`Outcome::try_for_destinations`](crate::Outcome::try_for_destinations).
+/// The error for passing an empty list to [`Outcome::try_for_destinations`](crate::Outcome::try_for_destinations).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("destinations is empty; name at least 1, or use Outcome::filter to deliver to none")]
 pub struct NoDestinations;
@@ -446,8 +449,8 @@ pub struct NoDestinations;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AnswerError {
-    /// Deliveries before this one are not acknowledged yet; only the first unacknowledged one can get any other answer
-    /// than an acknowledgement.
+    /// Earlier deliveries are still unacknowledged. Only the first unacknowledged delivery can get an answer other than
+    /// an acknowledgment.
     #[error(
         "sequence {sequence} can only be acknowledged: deliveries before it are unacknowledged"
     )]
@@ -461,7 +464,7 @@ pub enum AnswerError {
         /// Sequence of the delivery.
         sequence: u64,
     },
-    /// The grant under which it was delivered has ended; it will be delivered again to the next holder.
+    /// The delivery's grant has ended. The message will be redelivered to the next holder of the grant.
     #[error("epoch {epoch} has ended; the message will be delivered again")]
     EpochOver {
         /// Epoch of the delivery.

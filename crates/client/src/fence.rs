@@ -1,5 +1,7 @@
-//! Keeps a client off the nodes from before a restore. Every request names the highest incarnation that the client has
-//! seen, and a node with a lower one refuses it. Nodes of version 0.1 do not, so responses are checked, too.
+//! Keeps a client from using nodes that predate a restore.
+//!
+//! Every request carries the highest incarnation that the client has seen, and a node with a lower one refuses the
+//! request. Nodes of version 0.1 do not check this, so the client also checks the incarnation of every response.
 
 use crate::credentials::LoadedCredentials;
 use futures_util::future::BoxFuture;
@@ -15,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::Service;
 
-/// The highest incarnation that a client has seen. Its clones share it.
+/// The highest incarnation that a client has seen. Clones share the value.
 #[derive(Clone)]
 pub(crate) struct Fence(Arc<AtomicU32>);
 
@@ -28,7 +30,7 @@ impl Fence {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Fails if the client has seen a higher incarnation than that of the node at `address`.
+    /// Fails if `incarnation`, that of the node at `address`, is lower than the highest that the client has seen.
     pub(crate) fn check(&self, address: &str, incarnation: u32) -> Result<(), Failure> {
         match self.incarnation() {
             required if required > incarnation => {
@@ -38,14 +40,15 @@ impl Fence {
         }
     }
 
-    /// Records the incarnation of a response.
+    /// Raises the fence to the incarnation of a response, if that is higher.
     fn raise(&self, address: &str, incarnation: u32) {
         if self.0.fetch_max(incarnation, Ordering::Relaxed) < incarnation {
             tracing::info!(address, incarnation, "using a restored cluster");
         }
     }
 
-    /// Puts the channel to `address` behind this fence. It tells `credentials` when a call is accepted.
+    /// Wraps the channel to `address` so that its requests and responses are checked against this fence. The wrapper
+    /// also tells `credentials` when a node accepts a call.
     pub(crate) fn around(
         &self,
         channel: Channel,
@@ -61,7 +64,8 @@ impl Fence {
     }
 }
 
-/// A channel behind a [`Fence`].
+/// A channel that adds the client's incarnation to each request, and checks each response against the
+/// [`ClientIncarnationFence`].
 #[derive(Clone)]
 pub(crate) struct Fenced {
     channel: Channel,
@@ -106,8 +110,9 @@ impl Service<Request<Body>> for Fenced {
     }
 }
 
-/// Returns false for an error that may come from a proxy. The request may then have reached a node of the right
-/// incarnation, and must not count as unexecuted.
+/// Returns true if the response certainly comes from an Ordo node, and false for an error that may come from a proxy.
+/// In the latter case the request may have reached a node of the right incarnation, so it must not be reported as
+/// unexecuted.
 fn is_from_node(response: &Response<Body>) -> bool {
     let error = Status::from_header_map(response.headers());
     match error.filter(|status| status.code() != Code::Ok) {

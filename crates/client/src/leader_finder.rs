@@ -1,4 +1,4 @@
-//! Finds the leader: follows a hint at once, otherwise tries the nodes in turn, with a bounded back-off.
+//! Finds the leader: follows a node's redirect at once, and otherwise tries the nodes round-robin with bounded backoff.
 
 use crate::cluster::Cluster;
 use crate::error::{Handshake, Refusal, Renewal};
@@ -7,33 +7,36 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// First pause, once every node has been tried.
+/// Initial backoff, which starts once every node has been tried.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Longest pause during [`SHORT_PAUSES`], in which an election ends.
+/// Maximum backoff during the first [`SHORT_PAUSES`] of a search, within which an election normally ends.
 const PAUSE_SHORT_MAX: Duration = ordo_wire::limits::RECONNECT_PAUSE_MAX;
-/// Longest pause after that.
+/// Maximum backoff once the search has lasted longer than `SHORT_PAUSES`.
 const PAUSE_LONG_MAX: Duration = Duration::from_secs(2);
-/// Time for which pauses stay short.
+/// How long the backoff stays short after a search for the leader starts.
 const SHORT_PAUSES: Duration = Duration::from_secs(10);
-/// Lifetime after which the end of a stream resets the back-off.
+/// Minimum lifetime of a stream for its end to reset the backoff.
 const LIVED: Duration = Duration::from_secs(1);
 
-/// One client's search for the leader. Its result is shared through the [`Cluster`].
+/// The state of one stream's or call's search for the leader. The leader that it finds is shared with other clients
+/// through the [`Cluster`].
 pub(crate) struct LeaderFinder {
     cluster: Cluster,
-    /// Failed tries since the last success.
+    /// Number of failed attempts since the last success.
     failures: usize,
     failing_since: Option<Instant>,
     retry_after: Duration,
-    /// Address to try next, without a pause.
+    /// The leader's address from a redirect, to be tried next without backoff.
     hint: Option<String>,
-    /// Hints followed since the last pause, so that two nodes that name each other end in a pause.
+    /// The redirects followed since the last backoff. None is followed twice without a pause, so two nodes that name
+    /// each other cannot cause a busy loop.
     followed: Vec<String>,
     cursor: usize,
     succeeded_at: Option<Instant>,
-    /// Failed handshakes since the last success, by known address.
+    /// The handshakes that failed since the last success, by node address. Only addresses that the [`Cluster`] knows
+    /// are recorded.
     handshakes: BTreeMap<String, Refusal>,
-    /// The last answer of a node, if it refused a token whose renewal is awaited.
+    /// The latest response from a node, if it refused a token that the client expects to be renewed.
     refused_token: Option<Refusal>,
 }
 
@@ -54,9 +57,10 @@ impl LeaderFinder {
         }
     }
 
-    /// Waits for the pause that is due, and returns the address to try next.
+    /// Sleeps for the current backoff, if any, and returns the address to try next.
     pub(crate) async fn next(&mut self) -> String {
-        // Not since the last stream ended: nobody may have wanted a leader for hours.
+        // Time the search from this attempt, not from the end of the last stream, because the client may not have
+        // needed a leader for hours.
         self.failing_since.get_or_insert_with(Instant::now);
         if let Some(hint) = self.hint.take() {
             return hint;
@@ -74,20 +78,20 @@ impl LeaderFinder {
         addresses[self.cursor].clone()
     }
 
-    /// Time for which a leader has been looked for.
+    /// Returns how long the current search for a leader has lasted.
     pub(crate) fn failing_for(&self) -> Duration {
         self.failing_since
             .map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Restarts the count: what waited for a leader was given up.
+    /// Resets the search's timer and recorded errors, because nothing is waiting for a leader any more.
     pub(crate) fn gave_up(&mut self) {
         self.failing_since = None;
         self.handshakes.clear();
         self.refused_token = None;
     }
 
-    /// Records that the node at `address` answered as the leader.
+    /// Records that the node at `address` responded as the leader.
     pub(crate) fn succeeded(&mut self, address: &str) {
         if self.succeeded_at.is_none() {
             self.succeeded_at = Some(Instant::now());
@@ -100,7 +104,8 @@ impl LeaderFinder {
         }
     }
 
-    /// Records the end of a try at `address`, or of a stream to it.
+    /// Records that an attempt at `address`, or a stream to that node, ended with `refusal`. Updates the backoff, and
+    /// follows a redirect in the refusal.
     pub(crate) fn failed(&mut self, address: &str, refusal: &Refusal) {
         tracing::debug!(address, %refusal, "no leader at this address");
         self.cluster.tried(address, Some(refusal));
@@ -131,7 +136,8 @@ impl LeaderFinder {
         }
         self.failures += 1;
         self.retry_after = refusal.retry_after.unwrap_or_default();
-        // A leader that ended a stream and still leads (it began a new run) is the right node for the next try.
+        // Keep the presumed leader if it only ended a working stream. The node may still be the leader, for example
+        // after it lost a proposal and ended all ingest streams, and is then the right node to try next.
         if lived.is_none() || refusal.reason == Reason::NotLeader || is_old {
             self.cluster.forget_leader(address);
         }
@@ -145,7 +151,7 @@ impl LeaderFinder {
         }
     }
 
-    /// Returns true if the handshake with every known node has failed for a reason that waiting does not remove.
+    /// Returns true if the handshake with every known node has failed permanently, so that retrying is pointless.
     pub(crate) fn is_refused_everywhere(&self) -> bool {
         let refused = self
             .handshakes
@@ -154,8 +160,8 @@ impl LeaderFinder {
         refused.count() == self.cluster.addresses().len()
     }
 
-    /// Chooses the error to report when the search is given up. A refused token or a failed handshake says more than a
-    /// `last` error from a node that is down or does not lead.
+    /// Chooses the error to report when the search for a leader is abandoned. A refused token or a failed handshake is
+    /// more informative than a `last` error from a node that is down or is not the leader.
     pub(crate) fn cause(&self, mut last: Refusal) -> Refusal {
         if !is_vague(&last) {
             return last;
@@ -197,11 +203,12 @@ impl LeaderFinder {
     }
 }
 
-/// Returns true if the node is down or does not lead.
+/// Returns true if the refusal only says that the node is unreachable or is not the leader.
 fn is_vague(refusal: &Refusal) -> bool {
     refusal.is_transient() && matches!(refusal.reason, Reason::Unspecified | Reason::NotLeader)
 }
 
+/// Returns true if a handshake was refused, and no newer credentials are available or expected.
 fn is_lasting(refusal: &Refusal) -> bool {
     refusal.handshake == Some(Handshake::Refused) && refusal.renewal.is_none()
 }

@@ -1,17 +1,17 @@
 //! Client library for Ordo, the clustered sequencer.
 //!
-//! Everything starts with a [`Cluster`], created from the addresses of any of its nodes. It finds the leader, follows
-//! it over leader changes, and never asks its user about either. A secured cluster also needs [`Credentials`].
+//! Everything starts with a [`Cluster`], created from the addresses of any of the nodes. It finds the leader and
+//! follows leader changes automatically. A secured cluster also needs [`Credentials`].
 //!
 //! | to | use |
 //! | --- | --- |
-//! | hand messages to interfaces | [`Producer`] |
-//! | hand over an order in parts, over many calls | [`Orders`] |
+//! | send messages to interfaces | [`Producer`] |
+//! | build a multipart order over several calls | [`Orders`] |
 //! | process messages in stages | [`Worker`] |
 //! | receive an interface's messages in sequence order | [`Consumer`] |
-//! | wait for a stage's verdict on a message | [`Cluster::await_stage`] |
-//! | learn what became of messages | [`Watch`] |
-//! | create interfaces, look at messages and dead letters, run the cluster | [`Admin`] |
+//! | wait for a stage's outcome for a message | [`Cluster::await_stage`] |
+//! | follow the outcomes of messages | [`Watch`] |
+//! | create interfaces, inspect messages and dead letters, operate the cluster | [`Admin`] |
 //!
 //! `examples/` holds a complete program of each kind.
 
@@ -66,15 +66,15 @@ use std::time::Duration;
 #[deprecated(since = "0.2.0", note = "renamed to `MessageSelector`")]
 pub type MessageKey = MessageSelector;
 
-/// Longest pause that workers and consumers may ask for; longer ones are cut.
+/// Maximum pause that a worker or consumer may request. Longer pauses are clamped.
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Converts a pause to the protocol's milliseconds, limited to a day.
+/// Converts a pause to milliseconds for the protocol, clamped to one day.
 pub(crate) fn pause_ms(pause: Duration) -> u64 {
     u64::try_from(pause.min(PAUSE_MAX).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Cuts `reason` to the protocol's limit, at a character boundary: a longer one is refused.
+/// Truncates `reason` to the protocol's limit, at a character boundary, because a node would refuse a longer one.
 pub(crate) fn bounded_reason(reason: impl Into<String>) -> String {
     let mut reason = reason.into();
     if reason.len() > REASON_BYTES_MAX {
@@ -87,13 +87,13 @@ pub(crate) fn bounded_reason(reason: impl Into<String>) -> String {
     reason
 }
 
-/// Reads a UUID; nil if a node sent anything else than 16 bytes, which the protocol rules out.
+/// Parses a UUID from the protocol's 16 bytes. Returns the nil UUID for any other length, which the protocol rules out.
 pub(crate) fn uuid_of(bytes: &[u8]) -> Uuid {
     Uuid::from_slice(bytes).unwrap_or_default()
 }
 
-/// Converts `id` to the 16 bytes that the protocol carries. Unlike a copied slice they take no second allocation once
-/// they are cloned, as those of every message are.
+/// Converts `id` to the protocol's 16 bytes. Every message id gets cloned, and unlike a copied slice,
+/// `Bytes::from_owner` needs no second allocation for the first clone.
 pub(crate) fn bytes_of(id: Uuid) -> Bytes {
     Bytes::from_owner(id.into_bytes())
 }

@@ -1,4 +1,4 @@
-//! Who asks for changes, and why: it travels with each call, and is kept in the audit trail.
+//! Metadata sent with each administrative call, such as who requests a change and why, which the audit trail records.
 
 use crate::bounded_reason;
 use ordo_wire::instance::{self, Instance};
@@ -7,14 +7,15 @@ use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-/// Adds to each call who makes it. Empty texts are left out.
+/// An interceptor that adds the actor, the reason and other options to the metadata of each administrative call. Empty
+/// strings are omitted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Operator {
     actor: Arc<str>,
     why: Arc<str>,
-    /// Asks for responses without contents.
+    /// True to request responses without message contents (payloads, keys and headers).
     pub(crate) withholds: bool,
-    /// The name of the interface that the calls are about, and the instance that they are meant for.
+    /// The interface name and the expected instance (`ID@INCARNATION`), as set by `Admin::for_instance`.
     pub(crate) instance: Option<Arc<(String, String)>>,
 }
 

@@ -1,4 +1,4 @@
-//! Orders that come in parts.
+//! Calls for multipart orders, which a producer builds from several items before they become one message.
 
 use crate::admin::{Admin, Kind};
 use crate::cluster::Cluster;
@@ -10,16 +10,16 @@ use ordo_wire::v1::{
 };
 use std::time::Duration;
 
-/// Calls for orders that a producer hands over in parts: begin, add items, finish.
+/// A client for multipart orders, which a producer builds over several calls: begin, add items, finish.
 ///
-/// An order has no sequence before it is finished, and nobody sees a part of it. Every call may be repeated and changes
-/// nothing then, so each is repeated until the time-out, over reconnects and leader changes. A producer that crashed asks
-/// for the [items](Self::items) and goes on.
+/// Until an order is finished, it has no sequence, and workers and consumers see no part of it. Every call is
+/// idempotent, and is therefore retried across reconnects and leader changes until the timeout. After a crash, a
+/// producer can list the [items](Self::items) and continue.
 #[derive(Clone, Debug)]
 pub struct Orders(Admin, Kind);
 
 impl Cluster {
-    /// Calls for orders that are handed over in parts.
+    /// Returns a client for multipart orders, which are built over several calls.
     #[must_use]
     pub fn orders(&self) -> Orders {
         Orders(self.admin(), Kind::Repeatable)
@@ -43,36 +43,36 @@ macro_rules! calls {
 }
 
 calls! {
-    /// Begins an order, or says how far it is if it was begun already.
+    /// Begins a multipart order, or returns the order's progress if it already exists.
     begin(BeginOrderRequest) -> BeginOrderResponse;
-    /// Adds items: all of them or none. One that is there already, with the same payload, changes nothing.
+    /// Adds items to an order atomically. Adding an existing item again with the same payload changes nothing.
     add(AddItemsRequest) -> AddItemsResponse;
-    /// Makes the order one message, and returns its sequence.
+    /// Finishes an order, which turns it into one message, and returns that message's sequence.
     finish(FinishOrderRequest) -> FinishOrderResponse;
     /// Deletes an order with its items.
     abandon(AbandonOrderRequest) -> AbandonOrderResponse;
-    /// Returns a page of an order's items, in the order in which they came.
+    /// Returns one page of an order's items, in the order in which they were added.
     items(ListItemsRequest) -> ListItemsResponse;
-    /// Returns a page of the orders of an interface that have no sequence yet.
+    /// Returns one page of an interface's orders that have no sequence yet.
     list(ListOrdersRequest) -> ListOrdersResponse;
 }
 
 impl Orders {
-    /// Says who finishes or abandons orders that were left open for too long, and why, as with
-    /// [`Admin::on_behalf_of`].
+    /// Sets the actor and reason for the audit trail, as [`Admin::on_behalf_of`] does. They are recorded when an
+    /// operator finishes or abandons an order that was left open for too long.
     #[must_use]
     pub fn on_behalf_of(self, actor: &str, why: &str) -> Self {
         Self(self.0.on_behalf_of(actor, why), self.1)
     }
 
-    /// Sets the time that a call may take in all. Default 10 s.
+    /// Sets the timeout of each call, including retries. The default is 10 s.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self(self.0.timeout(timeout), self.1)
     }
 
-    /// Fails a call at once, with [`CallError::Refused`], if the interface is paused, quarantined or full, or the node is
-    /// full. By default the call is repeated until the time-out.
+    /// Makes a call fail at once with [`CallError::Refused`] if the interface is paused, quarantined or full, or the
+    /// node is full. By default such a call is retried until the timeout.
     #[must_use]
     pub fn without_waiting(self) -> Self {
         Self(self.0, Kind::RepeatableWithoutWaiting)

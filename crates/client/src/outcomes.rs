@@ -1,4 +1,4 @@
-//! Waits for what a stage makes of messages that a producer has sent.
+//! Lets a producer wait for a stage's outcome for the messages that it has sent.
 
 use crate::admin::{Kind, needs_version};
 use crate::cluster::Cluster;
@@ -7,14 +7,14 @@ use ordo_wire::v1::{AwaitStageRequest, AwaitedMessage, StageOutcome};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Time for the response of a node whose wait is over.
+/// Time added to the call's timeout, for the node's response to arrive after its wait has ended.
 const RESPONDS_WITHIN: Duration = Duration::from_millis(500);
 
 impl Cluster {
-    /// Waits until messages have left a stage, for at most `limit` and half a second. Returns one outcome for each
-    /// message, in order. A message is named by the id under which it was sent and the sequence that it got.
+    /// Waits until the given messages have left a stage, for at most `limit` plus half a second. Returns one outcome
+    /// per message, in order. Each message is identified by the id with which it was sent and the sequence that it got.
     ///
-    /// The call takes up to 1,000 messages and a `limit` of up to a minute, and follows a change of the leader. It does
+    /// The call takes up to 1,000 messages and a `limit` of up to a minute, and follows leader changes. The call does
     /// not wait for a stage that is paused, suspended or without workers. The role `producer` suffices.
     ///
     /// # Errors
@@ -37,7 +37,7 @@ impl Cluster {
             wait_ms: crate::pause_ms(limit),
         };
         let admin = self.admin().timeout(limit.saturating_add(RESPONDS_WITHIN));
-        // A read would get only a third of the time on each node.
+        // Not sent as a read, because a read gets only a third of the timeout per attempt.
         let response = admin.call(Kind::Repeatable, request).await;
         let explain = |error| needs_version(error, "waiting for a stage", "0.8", "upgrade them");
         Ok(response.map_err(explain)?.outcomes)

@@ -1,4 +1,4 @@
-//! Hands messages to interfaces: ordered, pipelined, replayed after a leader change.
+//! The producer, which sends messages to interfaces in order, pipelines them, and replays them after a leader change.
 
 mod run;
 mod send_queues;
@@ -24,27 +24,29 @@ use tonic::Code;
 use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-/// Bytes counted for an unanswered message in addition to its payload and headers.
+/// Overhead in bytes that each message counts against the queue's capacity, in addition to its payload and headers.
 const ENTRY_BYTES: usize = 256;
 
-/// A message for an interface.
+/// A message to send to an interface.
 #[derive(Clone, Default)]
 pub struct Message {
-    /// Identity on the interface. With `None` it gets a random one, so that only this producer's own replays are
-    /// recognized.
+    /// The id by which the interface deduplicates the message. With `None` a random id is generated, so that only this
+    /// producer's own replays are recognized as duplicates.
     pub message_id: Option<Uuid>,
     /// Payload, opaque to the cluster.
     pub payload: Bytes,
-    /// Names and values that travel with the payload.
+    /// Name-value pairs that travel with the payload.
     pub headers: Vec<Header>,
-    /// Number from a dense sequence per interface, starting at 1, if a named producer numbers its messages itself.
+    /// The producer's own number for the message, if it is a named producer that numbers its messages. The numbers of
+    /// each interface start at 1 and have no gaps.
     pub producer_sequence: Option<u64>,
-    /// The name under which it is numbered, where that is not the producer's own: one that passes on what others number.
+    /// The producer name to which `producer_sequence` belongs, if not this producer's own. For a producer that forwards
+    /// messages numbered by others.
     pub producer: Option<String>,
-    /// Digest that identifies the content, to tell a repetition from a conflict. `None`: payload and headers must be
-    /// equal.
+    /// A digest of the contents, which tells a duplicate from a conflicting message with the same id. With `None`, a
+    /// duplicate must have the same payload and headers.
     pub digest: Option<[u8; 16]>,
-    /// What it shares with other messages of one patient or one order, 255 bytes at most; empty for nothing.
+    /// A value shared by related messages, such as a patient or order id. At most 255 bytes; empty for no key.
     pub key: Bytes,
 }
 
@@ -58,14 +60,14 @@ impl Message {
         }
     }
 
-    /// Sets the id: the same id with the same payload is accepted only once, however often it is sent.
+    /// Sets the message id. A message with the same id and payload is accepted only once, however often it is sent.
     #[must_use]
     pub fn with_id(mut self, message_id: Uuid) -> Self {
         self.message_id = Some(message_id);
         self
     }
 
-    /// Sets what the message shares with others of one patient or one order.
+    /// Sets the key, a value shared by related messages, such as a patient or order id.
     #[must_use]
     pub fn with_key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = key.into();
@@ -82,22 +84,23 @@ impl Message {
         self
     }
 
-    /// Identifies the content by these bytes: a repetition under the same id is the same message if they are equal,
-    /// whatever else differs. For a message without headers, the payload itself is the default.
+    /// Sets the bytes by which the contents are compared for deduplication. A message with the same id is a duplicate
+    /// if these bytes are equal, whatever else differs. For a message without headers, the default is the payload
+    /// itself.
     #[must_use]
     pub fn known_by(mut self, bytes: &[u8]) -> Self {
         self.digest = Some(ordo_wire::convert::digest(bytes, &[]).0);
         self
     }
 
-    /// Sets the number.
+    /// Sets the producer sequence, for a named producer that numbers its own messages.
     #[must_use]
     pub fn numbered(mut self, producer_sequence: u64) -> Self {
         self.producer_sequence = Some(producer_sequence);
         self
     }
 
-    /// Numbers it under another name than the producer's own.
+    /// Sets the producer sequence under the name `producer` instead of this producer's own name.
     #[must_use]
     pub fn numbered_by(mut self, producer: impl Into<String>, producer_sequence: u64) -> Self {
         self.producer = Some(producer.into());
@@ -116,39 +119,42 @@ impl fmt::Debug for Message {
     }
 }
 
-/// The cluster's answer: the message is on disk on a quorum.
+/// The cluster's confirmation that a message was accepted, and is durable on a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
     /// Sequence of the message on its interface.
     pub sequence: u64,
-    /// The message was known already, and this repeats its first answer.
+    /// True if the cluster already had the message. `sequence` is then the one that the message got the first time.
     pub duplicate: bool,
 }
 
-/// What the cluster says about the message that a duplicate repeats; see [`Receipt::with_original`].
+/// Information about the earlier message of which an accepted message is a duplicate; see [`Receipt::with_original`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Original {
-    /// An operator has discarded a dead letter of it. Sending the same contents again does not bring it back.
+    /// True if an operator has discarded a dead letter of the earlier message. Sending the same contents again does not
+    /// bring the message back.
     pub is_discarded: bool,
-    /// It was sent with another key, or only one of the two has a key.
+    /// True if the earlier message was sent with a different key, or only one of the two messages has a key.
     pub has_other_key: bool,
-    /// It stands finally rejected in a stage, and [`Receipt::rejection_reason`] says why.
+    /// True if a stage has finally rejected the earlier message. [`Receipt::rejection_reason`] gives the reason.
     pub is_rejected: bool,
-    /// The node could not read its history, so it may stand finally rejected although `is_rejected` is false.
+    /// True if the node could not read the earlier message's history. That message may then have been finally rejected
+    /// although `is_rejected` is false.
     pub is_unreadable: bool,
 }
 
-/// The cluster's answer, what it says about a duplicate's original, and the reason for that original's final rejection.
+/// The full result of a successful send: the acceptance, information about the earlier message if this one is a
+/// duplicate, and the reason if a stage finally rejected that earlier message.
 type Acceptance = (Accepted, Original, Option<Box<str>>);
 
-/// Treatment of messages that are temporarily refused (window full, interface paused, node full).
+/// How a producer handles a message that gets a transient refusal (window full, interface paused, node full).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnRefusal {
-    /// Sends the message again until it is accepted; everything behind it on its interface waits.
+    /// Resends the message until it is accepted. Later messages to the same interface wait.
     #[default]
     Retry,
-    /// Fails the send; the messages behind it go on.
+    /// Fails the send, and continues with the later messages.
     GiveUp,
 }
 
@@ -166,7 +172,7 @@ pub struct ProducerBuilder {
 }
 
 impl Cluster {
-    /// Creates a producer with its defaults.
+    /// Returns a builder for a producer, with default settings.
     #[must_use]
     pub fn producer(&self) -> ProducerBuilder {
         ProducerBuilder {
@@ -183,61 +189,62 @@ impl Cluster {
 }
 
 impl ProducerBuilder {
-    /// Sets the name under which the producer numbers its messages itself ([`Message::numbered`]).
+    /// Sets the producer's name. A named producer must number its messages itself, with [`Message::numbered`].
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Sets the treatment of temporarily refused messages. Default: they are sent again, in order.
+    /// Sets what happens to a message after a transient refusal. By default it is resent, in order.
     #[must_use]
     pub fn on_refusal(mut self, on_refusal: OnRefusal) -> Self {
         self.on_refusal = on_refusal;
         self
     }
 
-    /// Fails unanswered messages once no leader was found for this long. Default: they wait as long as it takes.
+    /// Makes pending messages fail once no leader has been found for this long. By default they wait indefinitely.
     #[must_use]
     pub fn give_up_after(mut self, time: Duration) -> Self {
         self.give_up_after = Some(time);
         self
     }
 
-    /// Limits the bytes that may be unanswered at once, counting 256 more for every message. Default 64 MiB.
+    /// Sets the maximum total size of the messages that await a response, counting 256 bytes of overhead per message.
+    /// The default is 64 MiB.
     #[must_use]
     pub fn queue_bytes_max(mut self, bytes: usize) -> Self {
         self.queue_bytes_max = bytes;
         self
     }
 
-    /// Limits the time that a stream may leave messages unanswered before it is given up and everything is replayed on
-    /// another. Default 10 s. It doubles while that happens again and again, so that a large message gets through a
-    /// slow link.
+    /// Sets how long a stream may go without a response before the producer abandons it, and replays the pending
+    /// messages on a new stream. The default is 10 s. The timeout doubles with each consecutive stall, so that a large
+    /// message can get through a slow link.
     #[must_use]
     pub fn stall_max(mut self, time: Duration) -> Self {
         self.stall_max = time;
         self
     }
 
-    /// Says how many finished messages each interface that it sends to knows at least, where the program has configured
-    /// them (`dedup_messages`): half as many, and 10,000 at most, may be unanswered there. Default: every interface is
-    /// asked for it once.
+    /// Declares that every interface to which this producer sends has a `dedup_messages` setting of at least `known`,
+    /// for a program that configures its interfaces itself. The producer keeps at most half that many messages, and at
+    /// most 10,000, in flight per interface. By default the producer queries each interface's setting once.
     #[must_use]
     pub fn dedup_messages(mut self, known: u32) -> Self {
         self.dedup_messages = Some(known);
         self
     }
 
-    /// Says that the program draws the ids of its messages at random, and never sends one again. Like the ids that the
-    /// library draws, they then cost the cluster no row and no lookup. Default: false.
+    /// Declares that the program generates its message ids at random, and never sends the same id again. Like the ids
+    /// that the library generates, they then cost the cluster no stored row and no lookup. The default is false.
     #[must_use]
     pub fn random_ids(mut self, are_random: bool) -> Self {
         self.random_ids = are_random;
         self
     }
 
-    /// Starts the producer. It connects with its first message. Must be called within a tokio runtime.
+    /// Starts the producer, which connects when the first message is sent. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// A setting has an invalid value.
@@ -276,52 +283,53 @@ impl ProducerBuilder {
     }
 }
 
-/// Sends messages in order, many at once. Cheap to clone; clones share one stream and one order.
+/// Sends messages in order, with many in flight at once. Cheap to clone; clones share one stream and one message order.
 ///
-/// Messages that are unanswered when a stream ends are replayed in order on the next one, and recognized by their
-/// `message_id`: a leader change loses, doubles or reorders nothing. When the last clone is dropped, queued messages
-/// are still sent as long as the runtime lives; [`Producer::close`] waits for that.
+/// Messages that have no response when a stream ends are replayed in order on the next stream, and deduplicated by
+/// their `message_id`. A leader change therefore does not lose, duplicate or reorder messages. When the last clone is
+/// dropped, queued messages are still sent as long as the runtime lives; [`Producer::close`] waits for that.
 #[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
 }
 
+/// The state shared by all clones of a [`Producer`]. Dropping it closes the producer.
 struct Handle {
     shared: Arc<ProducerShared>,
     settings: ProducerBuilder,
     finished: watch::Receiver<()>,
 }
 
-/// State shared between the producer's handles and its task.
+/// State shared between a producer's handles and its background task.
 struct ProducerShared {
     queue: Mutex<Queue>,
-    /// Notifies the task of new messages, or of the producer's closing.
+    /// Wakes the producer's task when messages are queued or the producer is closed.
     arrived: Notify,
-    /// Bytes that may still be queued.
+    /// The remaining capacity of the queue, with one permit per byte.
     capacity: Semaphore,
-    /// Number of unanswered messages.
+    /// Number of queued or sent messages that have no result yet.
     outstanding: AtomicUsize,
     /// Notifies waiting tasks when `outstanding` becomes 0.
     idle: Notify,
     closed: AtomicBool,
 }
 
-/// Messages that the task has yet to take over.
+/// Messages that the producer's handles have queued, and that its task has not collected yet.
 #[derive(Default)]
 struct Queue {
-    /// Numbers of the interfaces, by name; the task uses the same ones.
+    /// The index of each interface's send queue, by interface name. The task's `SendQueues` uses the same indexes.
     numbers: HashMap<Arc<str>, u32, Xxh3DefaultBuilder>,
-    /// Interfaces that the task does not know yet, in the order of their numbers.
+    /// Names of the interfaces for which the task has yet to create a send queue, in index order.
     new_queues: Vec<Arc<str>>,
     entries: Vec<(u32, Entry)>,
 }
 
-/// A message that may be queued.
+/// A message that has passed validation and is ready to be queued.
 struct Checked {
     message: IngestMessage,
-    /// Under whose name it is numbered, where that is not the producer's own.
+    /// The producer name to which the message's producer sequence belongs, if not this producer's own.
     producer: Option<String>,
-    /// What it takes of the queue's capacity.
+    /// Bytes that the message counts against the queue's capacity.
     cost: u32,
 }
 
@@ -332,8 +340,9 @@ impl ProducerShared {
 }
 
 impl Producer {
-    /// Sends a message. This call determines its place in the order, not the first poll of the future; dropping the
-    /// future does not take the message back. Fails at once if the queue is full: [`Producer::enqueue`] waits.
+    /// Sends a message. The message's place in the order is fixed by this call, not by the first poll of the future,
+    /// and dropping the future does not cancel the send. Fails at once if the queue is full; use [`Producer::enqueue`]
+    /// to wait instead.
     pub fn send(
         &self,
         interface: &str,
@@ -343,8 +352,8 @@ impl Producer {
         async move { receipt?.await }
     }
 
-    /// Queues a message once there is capacity, and returns a receipt to await the answer on. The order of messages is
-    /// the order in which these calls return.
+    /// Waits for capacity, queues a message, and returns a receipt that resolves to the cluster's response. Messages
+    /// are sent in the order in which these calls return.
     ///
     /// # Errors
     /// The message is invalid, or the producer is closed; nothing was sent.
@@ -379,12 +388,12 @@ impl Producer {
         self.push(interface, checked)
     }
 
-    /// Waits until all messages are answered.
+    /// Waits until every queued message has been accepted or has failed.
     pub async fn flush(&self) {
         let shared = &self.handle.shared;
         let mut idle = pin!(shared.idle.notified());
         while shared.outstanding.load(Ordering::Acquire) > 0 {
-            // Registered before the count is read again, so that no wake-up is missed in between.
+            // Register for the notification before reading the count again, so that no wakeup is lost in between.
             if !idle.as_mut().enable() && shared.outstanding.load(Ordering::Acquire) > 0 {
                 idle.as_mut().await;
             }
@@ -392,11 +401,11 @@ impl Producer {
         }
     }
 
-    /// Takes no more messages, and waits until all are answered.
+    /// Stops taking messages, and waits until every queued message has been accepted or has failed.
     pub async fn close(&self) {
         self.handle.close();
         let mut finished = self.handle.finished.clone();
-        // The task never sends on this channel; it signals its end by dropping its side.
+        // The task never sends on this channel, and signals that it has finished by dropping the sender.
         let _ = finished.changed().await;
     }
 
@@ -497,7 +506,8 @@ impl Producer {
             },
         ));
         let first = queue.entries.len() == 1;
-        // Counted while locked, so that the task can't subtract an answer first.
+        // Increment while holding the lock, so that the task cannot complete this message and decrement the count
+        // first.
         shared.outstanding.fetch_add(1, Ordering::AcqRel);
         drop(queue);
         if first {
@@ -535,7 +545,7 @@ impl fmt::Debug for Producer {
     }
 }
 
-/// A pending answer to one message. Dropping it does not take the message back.
+/// A future for the cluster's response to one message. Dropping the receipt does not cancel the send.
 #[derive(Debug)]
 #[must_use = "await the receipt to learn whether the message was accepted"]
 pub struct Receipt {
@@ -552,8 +562,9 @@ impl Future for Receipt {
 }
 
 impl Receipt {
-    /// Waits for the answer like the receipt itself, and adds what is known about a duplicate's original. Both of its
-    /// fields are false for a new message. If the future is dropped before the answer, the receipt can be awaited again.
+    /// Waits for the response, like awaiting the receipt, but also returns information about the earlier message if
+    /// this one is a duplicate. All fields of the `Original` are false for a new message. If the future is dropped
+    /// before the response arrives, the receipt can be awaited again.
     ///
     /// # Errors
     /// See [`SendError`].
@@ -561,8 +572,8 @@ impl Receipt {
         std::future::poll_fn(|context| self.poll_answer(context)).await
     }
 
-    /// The reason for which a duplicate's original stands finally rejected in a stage. It is known once the receipt has
-    /// been awaited.
+    /// Returns why a stage finally rejected the earlier message of which this one is a duplicate, if it did. Available
+    /// only after the receipt has been awaited.
     #[must_use]
     pub fn rejection_reason(&self) -> Option<&str> {
         self.rejection_reason.as_deref()

@@ -1,5 +1,5 @@
-//! One open stream to a node, as producers, workers and consumers keep it: opening it, both of its directions, and why
-//! it ended. Each client's task waits for whatever comes first; what comes before what is its own affair.
+//! A bidirectional stream to a node, as used by producers, workers and consumers: how it is opened, its two directions,
+//! and why it ended. Each client's task has its own `select!` loop, and sets its own priorities among the events.
 
 use crate::cluster::Cluster;
 use crate::dialer::{Dialed, Transport};
@@ -12,17 +12,17 @@ use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status, Streaming};
 
-/// Frames queued between a client's task and the connection: few, so that messages, reports and answers gather in the
-/// task while the connection is busy.
+/// Maximum number of frames queued between a client's task and the connection. The limit is small, so that messages,
+/// reports and answers accumulate into larger frames while the connection is busy.
 const FRAMES_AHEAD: usize = 2;
-/// Time limit for opening a stream, and for reading why it ended.
+/// Timeout for opening a stream, and for reading why a stream ended.
 const OPEN_MAX: Duration = Duration::from_secs(2);
-/// Longest silence of a node that is waited for.
+/// Upper bound for the doubling timeout on an unresponsive node.
 const SILENCE_LONGEST: Duration = Duration::from_secs(64);
-/// Time for which a stream must have worked before its silence counts as the first.
+/// Minimum time for which a stream must have worked for a stall to reset the timeout instead of doubling it.
 const WORKED_MIN: Duration = Duration::from_secs(60);
 
-/// An open stream: requests `Q` go out, responses `A` come in.
+/// An open stream to a node, which sends requests of type `Q` and receives responses of type `A`.
 pub(crate) struct Connection<Q, A> {
     pub(crate) address: String,
     pub(crate) opened_at: Instant,
@@ -31,8 +31,8 @@ pub(crate) struct Connection<Q, A> {
 }
 
 impl<Q, A> Connection<Q, A> {
-    /// Opens a stream to the node at `address`, on a connection of its own. `call` starts the call; `first` is sent
-    /// before anything else.
+    /// Opens a stream to the node at `address`, on a dedicated connection. `call` starts the gRPC call, and `first`, if
+    /// given, is sent as the first frame.
     pub(crate) async fn open<F>(
         cluster: &Cluster,
         address: &str,
@@ -65,11 +65,11 @@ impl<Q, A> Connection<Q, A> {
     }
 }
 
-/// The frames that a node sends on a stream.
+/// The receiving half of a stream from a node.
 pub(crate) struct Incoming<A> {
     frames: Streaming<A>,
     dialed: Dialed,
-    /// The node's incarnation.
+    /// The node's incarnation when the stream was opened.
     incarnation: u32,
 }
 
@@ -83,21 +83,22 @@ impl<A> Incoming<A> {
         }
     }
 
-    /// Waits for the next frame; an error is the end of the stream. Cancel-safe.
+    /// Waits for the next frame. An error means that the stream has ended. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<A, Refusal> {
         let frame = tokio::select! {
             biased;
             refusal = self.dialed.token_replaced() => return Err(refusal),
             frame = self.frames.message() => frame,
         };
-        // Another part of this client may have reached a restored cluster since the stream began.
+        // End the stream if another part of this client has reached a restored cluster since the stream was opened.
         self.dialed.check_incarnation(self.incarnation)?;
         frame
             .map_err(|status| self.dialed.refusal(status))?
             .ok_or_else(ended)
     }
 
-    /// Reads why the node ended a stream that takes no more frames.
+    /// Returns why the node ended a stream on which sending has failed, by reading the remaining frames up to the final
+    /// status.
     pub(crate) async fn reason_of_end(&mut self) -> Refusal {
         let read = async {
             loop {
@@ -110,16 +111,16 @@ impl<A> Incoming<A> {
     }
 }
 
-/// Refusal that stands for the end of a stream without a status.
+/// Returns the refusal that represents a stream ending without an error status.
 fn ended() -> Refusal {
     Refusal::local(Code::Unavailable, "the node ended the stream")
 }
 
-/// The silence after which a node is given up.
+/// An adaptive timeout after which a client abandons the stream to an unresponsive node.
 ///
-/// On a slow link a large message takes long, and what follows it waits. If its stream were given up after the same
-/// time again and again, it would start over for ever: so the time doubles. A node that is gone is noticed earlier,
-/// since its connection ends, see [`endpoint`](crate::endpoint).
+/// On a slow link, a large message takes a long time and delays everything behind it. With a fixed timeout that message
+/// would be restarted forever, so the timeout doubles with each consecutive stall. A node that is actually gone is
+/// detected earlier, because its connection ends; see [`endpoint`](crate::endpoint).
 pub(crate) struct Patience {
     shortest: Duration,
     current: Duration,
@@ -137,7 +138,8 @@ impl Patience {
         self.current
     }
 
-    /// Gives up the node at `address`, whose stream was opened at `opened_at`; returns the reason.
+    /// Handles a timeout of the stream to `address`, and returns the refusal with which to end it. Doubles the timeout,
+    /// or resets it if the stream had worked for at least `WORKED_MIN` since `opened_at`.
     pub(crate) fn give_up(&mut self, address: &str, opened_at: Instant) -> Refusal {
         let silent = self.current;
         let worked = opened_at.elapsed().saturating_sub(silent);

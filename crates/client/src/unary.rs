@@ -1,4 +1,4 @@
-//! Sends one unary call, with its messages as bytes: see [`ordo_wire::unary`].
+//! Sends one unary call whose request and response are already encoded as bytes; see [`ordo_wire::unary`].
 
 use crate::dialer::Transport;
 use crate::operator::Operator;
@@ -11,7 +11,7 @@ use tonic::client::Grpc;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
-/// An encoded request, with the path of its call.
+/// An encoded unary request, with the gRPC path of its method.
 pub(crate) struct Call {
     path: &'static str,
     frame: Bytes,

@@ -1,4 +1,4 @@
-//! What became of messages, as a stream that outlives nodes.
+//! A stream of events about the outcomes of messages, which resumes on another node if one fails.
 
 use crate::cluster::Cluster;
 use crate::error::{CallError, Refusal};
@@ -12,31 +12,31 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// Time without any sign of a node after which another one is asked. A node that has nothing to tell says so once a
-/// second.
+/// Time without any response after which a watch switches to another node. A node with no events to report still
+/// responds once a second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// A watch: tells what became of messages, in the order in which the cluster decided it.
+/// A stream of events about the outcomes of messages, in the order in which the cluster decided them.
 ///
-/// Any node answers. When one goes away the next is asked, after the last cursor that came, so nothing is left out and
-/// little comes twice. A program that stores the [cursor](Self::cursor) with what it does about an event goes on from
-/// there at its next start.
+/// Any node can serve a watch. If that node fails, the watch resumes on another from the last cursor received, so no
+/// event is lost and few are repeated. A program that stores the [cursor](Self::cursor) together with its handling of
+/// an event can resume from there after a restart.
 pub struct Watch {
     cluster: Cluster,
     finder: LeaderFinder,
     prefix: String,
     stream: Option<(String, Incoming<WatchResponse>)>,
-    /// Events that have come and were not returned yet.
+    /// Events that were received but not yet returned to the caller.
     events: VecDeque<WatchEvent>,
-    /// Where to go on at another node.
+    /// The last cursor received, from which the watch resumes on another node.
     received: String,
-    /// Where to go on after the last event that was returned.
+    /// The cursor after the last event that was returned to the caller.
     returned: String,
 }
 
 impl Cluster {
-    /// Watches what becomes of the messages of interfaces whose names begin with `prefix`, after a cursor. An empty
-    /// cursor means from now on, "0" everything that is kept.
+    /// Watches the outcomes of messages on the interfaces whose names begin with `prefix`, starting after the cursor
+    /// `after`. An empty cursor starts from now, and "0" from the oldest retained event.
     #[must_use]
     pub fn watch(&self, prefix: &str, after: &str) -> Watch {
         Watch {
@@ -52,18 +52,20 @@ impl Cluster {
 }
 
 impl Watch {
-    /// The place in the log behind the last event returned, and behind everything of no interest after it.
+    /// Returns the cursor from which to resume: the log position after the last returned event, and after any
+    /// irrelevant entries that follow that event.
     #[must_use]
     pub fn cursor(&self) -> &str {
         &self.returned
     }
 
-    /// Waits for the next event, for as long as it takes. Nothing is lost if the future is dropped.
+    /// Waits indefinitely for the next event. Cancel-safe: no event is lost if the future is dropped.
     ///
     /// # Errors
-    /// Only if no node will ever answer: [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) where events after the cursor
-    /// are no longer kept, [`Reason::Restored`](ordo_wire::v1::Reason::Restored) where a restore has lost events before
-    /// it, or a refusal of the credentials. The text of the first two names the cursor to start a new watch from.
+    /// Fails only on a permanent error: [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if events after the cursor
+    /// are no longer retained, [`Reason::Restored`](ordo_wire::v1::Reason::Restored) if a restore has lost events
+    /// before the cursor, or a refusal of the credentials. The text of the first two names the cursor from which to
+    /// start a new watch.
     pub async fn next(&mut self) -> Result<WatchEvent, CallError> {
         loop {
             if let Some(event) = self.advance().await? {
@@ -72,8 +74,8 @@ impl Watch {
         }
     }
 
-    /// Like [`Watch::next`], but returns `None` when a node reports that nothing of interest has happened, which it does
-    /// once a second. The [cursor](Self::cursor) may have moved then.
+    /// Like [`Watch::next`], but returns `None` when a node reports that there are no new events, which happens once a
+    /// second. The [cursor](Self::cursor) may still have advanced.
     ///
     /// # Errors
     /// See [`Watch::next`].
@@ -101,7 +103,7 @@ impl Watch {
         }
     }
 
-    /// Takes the next response of a node.
+    /// Receives the next response, first connecting to a node if necessary, and buffers its events.
     async fn receive(&mut self) -> Result<(), Refusal> {
         let (address, stream) = match &mut self.stream {
             Some(stream) => stream,
@@ -127,7 +129,7 @@ impl Watch {
         let response = timeout(SILENCE_MAX, stream.next()).await;
         let response = response.map_err(|_| silent())??;
         if !response.events.is_empty() {
-            // It works: a later failure is a new one.
+            // The stream works, so reset the backoff for any later failure.
             self.finder = LeaderFinder::new(self.cluster.clone());
         }
         self.finder.gave_up();

@@ -1,4 +1,5 @@
-//! Processes messages in stages: a handler per stage works on the assignments that are pushed, and reports go back.
+//! The worker, which processes messages in stages. The leader pushes assignments, one handler per stage processes them,
+//! and the worker reports the outcomes.
 
 mod chain;
 mod in_flight;
@@ -29,33 +30,35 @@ use uuid::Uuid;
 
 pub use outcome::Outcome;
 
-/// Shortest pause between two extensions of a lease.
+/// Minimum interval between two automatic extensions of a lease.
 const EXTEND_EVERY_MIN: Duration = Duration::from_millis(10);
 
 /// A message handed to this worker for one stage.
 ///
-/// A stage may run twice for the same message, even at once: after a lost worker, a redrive, a leader change. What it does
-/// outside (book a shipment, say) must be done once all the same, so it names [`Assignment::idempotency_key`] there.
+/// A stage may run twice for the same message, even concurrently, for example after a lost worker, a redrive or a
+/// leader change. To make an external side effect such as booking a shipment happen only once, pass
+/// [`Assignment::idempotency_key`] to the external system.
 ///
-/// A chained stage may get the result of the stage before it while that is not yet committed. Its input under one
-/// idempotency key can then differ between runs.
+/// A chained stage may get the previous stage's result before that result is committed. Its input can then differ
+/// between runs with the same idempotency key.
 pub struct Assignment {
     frame: Arc<Frame>,
-    /// Its place in the frame.
+    /// Index of this assignment in `frame.assignments`.
     index: usize,
-    /// Identifies it among those of this worker.
+    /// A number that identifies this handler call within the worker, for extending the lease.
     token: u64,
-    /// Place of its stage in the chain; `None` for the stage that was assigned.
+    /// Index of the current stage in the assignment's list of chained stages; `None` for the stage that was assigned.
     link: Option<usize>,
     changes: Option<Arc<Changes>>,
 }
 
-/// Assignments that came together. They are large, and a handler takes its own by value: so that refers to its place
-/// here, and nothing is copied on the way. Their payloads share the memory of one frame in any case.
+/// The assignments that arrived in one frame. The protocol's assignments are large, so a handler gets an [`Assignment`]
+/// that only indexes into this shared list, and nothing is copied. The payloads share the frame's memory anyway.
 struct Frame {
     assignments: Vec<WorkAssignment>,
     extensions: Arc<Extensions>,
-    /// Tokens of those whose handlers have extended the lease themselves since the worker last looked.
+    /// Tokens of the assignments whose handlers have extended the lease explicitly since the worker last checked. An
+    /// explicit extension restarts the `extend_max` timer.
     extended: Mutex<BTreeSet<u64>>,
 }
 
@@ -65,13 +68,15 @@ impl Frame {
     }
 }
 
-/// Pause between two extensions of a lease: so short that a late one, or a look for another leader, does not cost it.
+/// Returns the interval between automatic extensions: a third of the lease, so that a late extension or a search for a
+/// new leader does not lose the lease.
 fn extend_every(assignment: &WorkAssignment) -> Duration {
     (Duration::from_millis(assignment.lease_ms.into()) / 3).max(EXTEND_EVERY_MIN)
 }
 
 impl Assignment {
-    /// Creates an assignment for a handler's unit test. No worker has it, so [`Assignment::extend`] does nothing.
+    /// Creates an assignment for a handler's unit test. The assignment belongs to no worker, so [`Assignment::extend`]
+    /// does nothing.
     #[must_use]
     pub fn for_test(fields: WorkAssignment) -> Self {
         Self {
@@ -107,7 +112,8 @@ impl Assignment {
         uuid_of(&self.wire().interface_id)
     }
 
-    /// Incarnation in which the message's origin was accepted, or its contents were edited. A restore does not change it.
+    /// Returns the incarnation in which the message's origin was accepted, or in which its contents were edited. A
+    /// restore does not change this value.
     #[must_use]
     pub fn incarnation(&self) -> u32 {
         self.wire().incarnation
@@ -119,8 +125,8 @@ impl Assignment {
         self.wire().sequence
     }
 
-    /// First sequence of the message and of everything made from it: a redrive, a re-entry or a resend has a sequence of
-    /// its own and the same origin.
+    /// Returns the message's origin, which is the first sequence that it had. A redrive, re-entry or resend gets a new
+    /// sequence but keeps the origin.
     #[must_use]
     pub fn origin(&self) -> u64 {
         self.wire().origin
@@ -132,16 +138,18 @@ impl Assignment {
         self.wire().edits
     }
 
-    /// What this work is called toward other systems, so that they do it once however often the stage runs: derived from
-    /// interface id, incarnation, origin, stage and edits. It stays the same after a redrive under a new sequence and
-    /// after a restore; other contents and another stage have another.
+    /// Returns a key to pass to external systems, so that they perform this work only once however often the stage
+    /// runs.
+    ///
+    /// The key is derived from the interface id, incarnation, origin, stage and number of edits. It stays the same
+    /// after a redrive under a new sequence and after a restore, and differs for edited contents or another stage.
     #[must_use]
     pub fn idempotency_key(&self) -> Uuid {
         let assigned = &self.wire().idempotency_key;
         let key = self
             .chained()
             .map_or(assigned, |chained| &chained.idempotency_key);
-        // Nodes of version 0.1 send none.
+        // Nodes of version 0.1 send no key, so derive it locally.
         Uuid::from_slice(key).unwrap_or_else(|_| {
             let parts = KeyParts {
                 interface_id: self.interface_id(),
@@ -154,7 +162,8 @@ impl Assignment {
         })
     }
 
-    /// What the message shares with others of one patient or one order; empty for nothing.
+    /// Returns the message's key, a value shared by related messages such as a patient or order id; empty if there is
+    /// none.
     #[must_use]
     pub fn key(&self) -> &Bytes {
         let changed = self
@@ -164,14 +173,15 @@ impl Assignment {
         changed.unwrap_or(&self.wire().key)
     }
 
-    /// Stage to work on.
+    /// Name of the stage to run.
     #[must_use]
     pub fn stage(&self) -> &str {
         self.chained()
             .map_or(self.wire().stage.as_str(), |chained| &chained.stage)
     }
 
-    /// Turn of the message; changed by every decision about it, and by a restore. The stages of one chain share it.
+    /// Returns the message's turn, which changes with every decision about the message and with a restore. All stages
+    /// of one chain have the same turn.
     #[must_use]
     pub fn turn(&self) -> u32 {
         self.wire().turn
@@ -189,14 +199,14 @@ impl Assignment {
         self.link.map_or(self.wire().deferrals, |_| 0)
     }
 
-    /// What the last deferral in this stage left ([`Outcome::defer`]); empty where there was none.
+    /// Returns the state saved by the last deferral in this stage ([`Outcome::defer`]); empty if there was none.
     #[must_use]
     pub fn defer_state(&self) -> &Bytes {
         static NONE: Bytes = Bytes::new();
         self.link.map_or(&self.wire().defer_state, |_| &NONE)
     }
 
-    /// Identity of the message, as its producer chose it. A redrive at the tail has a new id, so deduplicate side
+    /// Returns the id that the producer gave the message. A redrive at the tail has a new id, so deduplicate side
     /// effects by [`Assignment::idempotency_key`] instead.
     #[must_use]
     pub fn message_id(&self) -> Uuid {
@@ -213,7 +223,7 @@ impl Assignment {
         changed.unwrap_or(&self.wire().headers)
     }
 
-    /// Value of a header.
+    /// Returns the value of the header `name`, if the message has one.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers()
@@ -232,15 +242,15 @@ impl Assignment {
         changed.unwrap_or(&self.wire().payload)
     }
 
-    /// Time in which the worker must report, counted from the sending of the assignment or its last extension. The
-    /// stages of one chain share it.
+    /// Returns the duration of the lease: the time within which the worker must report, counted from when the
+    /// assignment was sent or last extended. All stages of one chain share the lease.
     #[must_use]
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.wire().lease_ms.into())
     }
 
-    /// Restarts the lease, and the time for which the worker extends it by itself ([`WorkerBuilder::extend_max`]):
-    /// for a handler that takes longer, and knows that it gets on.
+    /// Renews the lease, and restarts the period for which the worker extends it automatically
+    /// ([`WorkerBuilder::extend_max`]). Use this in a handler that needs longer and knows that it is making progress.
     pub fn extend(&self) {
         self.extender().extend();
     }
@@ -255,7 +265,7 @@ impl Assignment {
     }
 }
 
-/// Extends the lease of one assignment. It has no effect once the assignment is reported.
+/// A handle that extends the lease of one assignment. Extending has no effect once the assignment has been reported.
 #[derive(Clone)]
 pub struct Extender {
     frame: Arc<Frame>,
@@ -291,7 +301,7 @@ impl fmt::Debug for Assignment {
     }
 }
 
-/// Assignments whose lease is to be extended.
+/// Pending requests to extend leases: the tokens of the assignments, and a notification for the worker's task.
 #[derive(Default)]
 struct Extensions {
     wanted: Mutex<BTreeSet<u64>>,
@@ -299,7 +309,8 @@ struct Extensions {
 }
 
 impl Extensions {
-    /// Has the lease of an assignment extended, unless that is reported by then.
+    /// Requests an extension of the lease for the assignment `token`. The request is ignored if the handler finishes
+    /// before it is sent.
     fn request(&self, token: u64) {
         self.wanted
             .lock()
@@ -309,14 +320,14 @@ impl Extensions {
     }
 }
 
-/// Work in progress.
+/// The future of a running handler.
 type Working = BoxFuture<'static, Outcome>;
 
 /// A stage's handler.
 enum Handler {
-    /// Polled by the worker's task.
+    /// An async handler, whose future the worker's task polls.
     Future(Box<dyn Fn(Assignment) -> Working + Send + Sync>),
-    /// Called on the worker's task.
+    /// A synchronous handler, which is called directly on the worker's task.
     Call(Box<dyn Fn(Assignment) -> Outcome + Send + Sync>),
 }
 
@@ -338,7 +349,7 @@ pub struct WorkerBuilder {
 }
 
 impl Cluster {
-    /// Creates a worker, to be given its stages.
+    /// Returns a builder for a worker. At least one stage must be added before the worker is started.
     #[must_use]
     pub fn worker(&self) -> WorkerBuilder {
         WorkerBuilder {
@@ -355,7 +366,7 @@ impl Cluster {
 }
 
 impl WorkerBuilder {
-    /// Sets the name under which people see the worker.
+    /// Sets the human-readable name under which operators see the worker.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
@@ -369,9 +380,9 @@ impl WorkerBuilder {
         self
     }
 
-    /// Works on a stage. The handler's futures run on the worker's own task, many at once; long computations belong in
-    /// [`WorkerBuilder::stage_spawned`], since no lease is extended while they block that task. A handler that panics
-    /// counts as a retry.
+    /// Registers an async handler for the stage `name`. The handler's futures run concurrently on the worker's own
+    /// task. Use [`WorkerBuilder::stage_spawned`] for long computations, because no lease is extended while that task
+    /// is blocked. A panic in the handler is reported as a retry.
     #[must_use]
     pub fn stage<H, F>(self, name: impl Into<String>, handler: H) -> Self
     where
@@ -381,15 +392,16 @@ impl WorkerBuilder {
         let handler = Arc::new(handler);
         let work = move |assignment| -> Working {
             let handler = Arc::clone(&handler);
-            // The call is inside, too: it may panic before there is a future.
+            // The handler is called inside `catch_unwind` too, because it may panic before returning a future.
             let work = AssertUnwindSafe(async move { handler(assignment).await }).catch_unwind();
             Box::pin(work.map(|result| result.unwrap_or_else(|_| Outcome::panicked())))
         };
         self.with_stage(name, Handler::Future(Box::new(work)))
     }
 
-    /// Like [`WorkerBuilder::stage`], with a task of its own for each assignment, on any of the runtime's threads. Such work
-    /// may take long, so that it is spread evenly: others get many assignments at once, where there are many.
+    /// Like [`WorkerBuilder::stage`], but spawns a task for each assignment, which can run on any of the runtime's
+    /// threads. Because such work may be slow, the worker also asks for assignments singly instead of in batches, which
+    /// spreads them evenly over the workers.
     #[must_use]
     pub fn stage_spawned<H, F>(mut self, name: impl Into<String>, handler: H) -> Self
     where
@@ -409,8 +421,8 @@ impl WorkerBuilder {
         self.with_stage(name, Handler::Future(Box::new(work)))
     }
 
-    /// Works on a stage with a plain function, called on the worker's task: the cheapest way, for functions that
-    /// neither wait nor compute for long.
+    /// Registers a synchronous handler for the stage `name`, which is called on the worker's task. This is the cheapest
+    /// kind of handler, for functions that neither block nor compute for long.
     #[must_use]
     pub fn stage_sync<H>(self, name: impl Into<String>, handler: H) -> Self
     where
@@ -423,27 +435,28 @@ impl WorkerBuilder {
         self.with_stage(name, Handler::Call(Box::new(work)))
     }
 
-    /// Sets the number of assignments it holds at once: its credits. Default 64; some thousands suit handlers that take
-    /// microseconds.
+    /// Sets the maximum number of assignments that the worker holds at once (its credits). The default is 64; a few
+    /// thousand suit handlers that take microseconds.
     #[must_use]
     pub fn concurrency(mut self, concurrency: u32) -> Self {
         self.concurrency = concurrency;
         self
     }
 
-    /// Limits the time for which the worker extends the lease of an assignment while its handler runs. Default 10 min.
+    /// Sets how long the worker automatically extends an assignment's lease while the handler runs. The default is 10
+    /// min.
     ///
-    /// A handler that takes longer is dropped, and the attempt counts as failed, so that one which hangs does not hold
-    /// up the interface for ever. The time begins again whenever the handler extends the lease itself
-    /// ([`Assignment::extend`]). A stage's `work_ms_max` may end it earlier. With zero nothing is dropped, and a lease
-    /// ends unless the handler extends it.
+    /// A handler that takes longer is dropped, and the attempt counts as failed, so that a hung handler does not block
+    /// the interface forever. The time restarts whenever the handler calls [`Assignment::extend`]. A stage's
+    /// `work_ms_max` may end the attempt earlier. With zero, no handler is dropped, and a lease expires unless the
+    /// handler extends it.
     #[must_use]
     pub fn extend_max(mut self, time: Duration) -> Self {
         self.extend_max = time;
         self
     }
 
-    /// Limits the time in which the last reports may look for a leader when the worker leaves. Default 30 s.
+    /// Sets how long a draining worker keeps searching for a leader to take its last reports. The default is 30 s.
     #[must_use]
     pub fn drain_max(mut self, time: Duration) -> Self {
         self.drain_max = time;
@@ -469,10 +482,10 @@ impl WorkerBuilder {
         })
     }
 
-    /// Works until `shutdown` resolves, then drains.
+    /// Starts the worker, runs it until `shutdown` resolves, and then drains it.
     ///
     /// # Errors
-    /// A setting is invalid, the cluster refuses the worker, or its last reports found no leader.
+    /// A setting is invalid, the cluster refuses the worker, or no leader was found for the last reports.
     pub async fn run_until(self, shutdown: impl Future) -> Result<(), WorkError> {
         let mut worker = self.start()?;
         tokio::select! {
@@ -555,27 +568,27 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// A running worker. Dropping it ends its work at once; the assignments it holds then count as lost.
+/// A running worker. Dropping it aborts all work at once, and the assignments that it holds then count as losses.
 #[derive(Debug)]
 pub struct Worker {
     drainer: Drainer,
     task: JoinHandle<Result<(), WorkError>>,
-    /// Result of the task, once it has ended.
+    /// The result of the worker's task, once that has ended.
     result: Option<Result<(), WorkError>>,
     stats: Arc<Counters>,
 }
 
 impl Worker {
-    /// Takes no more work, finishes and reports the assignments in hand, and leaves.
+    /// Stops taking new work, finishes and reports the assignments in flight, and disconnects.
     ///
     /// # Errors
-    /// The cluster refused the worker, or its last reports found no leader.
+    /// The cluster refused the worker, or no leader was found for the last reports.
     pub async fn drain(mut self) -> Result<(), WorkError> {
         self.drainer.drain();
         self.ended().await
     }
 
-    /// Waits until the worker has stopped because it was drained through its [`Drainer`], or refused.
+    /// Waits until the worker has stopped because it was drained through a [`Drainer`], or was refused by the cluster.
     ///
     /// # Errors
     /// See [`Worker::drain`].
@@ -586,13 +599,13 @@ impl Worker {
         self.result.clone().unwrap_or(Ok(()))
     }
 
-    /// Creates a handle that can start the drain from elsewhere.
+    /// Returns a handle with which another task can start draining this worker.
     #[must_use]
     pub fn drainer(&self) -> Drainer {
         self.drainer.clone()
     }
 
-    /// Counts of the worker so far.
+    /// Returns the worker's counts of assignments and reports so far.
     #[must_use]
     pub fn stats(&self) -> WorkerStats {
         self.stats.read()
@@ -605,29 +618,32 @@ impl Drop for Worker {
     }
 }
 
-/// Starts a worker's drain.
+/// A cloneable handle that starts draining a worker.
 #[derive(Clone, Debug)]
 pub struct Drainer {
     drain: Arc<watch::Sender<bool>>,
 }
 
 impl Drainer {
-    /// Makes the worker take no more work, finish and report the assignments in hand, and leave.
+    /// Tells the worker to stop taking new work, finish and report the assignments in flight, and disconnect. Does not
+    /// wait for that.
     pub fn drain(&self) {
         self.drain.send_replace(true);
     }
 }
 
-/// Counts of a worker. Each stage of a chain counts as an assignment, and its outcome as a report.
+/// A worker's counts of assignments and reports. Each stage of a chain counts as one assignment, and its outcome as one
+/// report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WorkerStats {
-    /// Assignments taken.
+    /// Number of assignments received.
     pub assigned: u64,
-    /// Reports recorded.
+    /// Number of reports that the cluster has recorded.
     pub recorded: u64,
-    /// Reports that came too late and changed nothing, and outcomes of chained stages that were not recorded.
+    /// Number of reports that came too late and changed nothing, plus outcomes of chained stages that were not
+    /// recorded.
     pub stale: u64,
-    /// Reports refused for another reason.
+    /// Number of reports that were refused for a reason other than being stale.
     pub refused: u64,
 }
 

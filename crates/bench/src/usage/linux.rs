@@ -1,4 +1,4 @@
-//! Reads the usage from `/proc`.
+//! Reads CPU, memory and loopback usage from `/proc`.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use procfs::{CurrentSI, KernelStats};
 
 use super::{BENCH, ProcessUsage, Usage};
 
-/// Processes that are looked at: the nodes, and this one.
+/// The measured processes, each with its name in reports: the nodes, then the benchmark itself.
 pub struct Processes(Vec<(String, Process)>);
 
 impl Processes {
-    /// Finds the nodes' processes.
+    /// Opens the processes with the ids in `nodes`, and the benchmark's own process.
     pub fn find(nodes: &[u32]) -> Result<Self> {
         let nodes = (1..).zip(nodes).map(|(number, pid)| {
             let process = i32::try_from(*pid).ok().map(Process::new);
@@ -25,7 +25,7 @@ impl Processes {
         Ok(Self(processes))
     }
 
-    /// Reads what was used so far.
+    /// Reads the cumulative usage of the machine and of each process.
     pub fn usage(&self) -> Result<Usage> {
         let processes = self.0.iter().map(|(name, process)| {
             let usage = usage_of(name, process);
@@ -52,7 +52,7 @@ fn usage_of(name: &str, process: &Process) -> Result<ProcessUsage> {
     })
 }
 
-/// Converts the kernel's ticks, which are some milliseconds long.
+/// Converts kernel clock ticks, which last several milliseconds each, to a duration.
 fn time(ticks: u64) -> Duration {
     Duration::from_micros(ticks * 1_000_000 / procfs::ticks_per_second())
 }

@@ -1,4 +1,4 @@
-//! Calls for tokens, grants of roles, denied certificates and the retention of audit rows.
+//! Calls for tokens, role grants, denied certificates and the retention of audit rows.
 
 use super::Admin;
 use super::call::{Kind, present};
@@ -13,21 +13,22 @@ use ordo_wire::v1::{
 };
 use std::time::Duration;
 
-/// A new token.
+/// A newly created token, with its secret.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CreatedToken {
-    /// Its name and expiry.
+    /// The token's name and expiry.
     pub token: Token,
-    /// The only copy of its secret; the cluster stores a hash.
+    /// The only copy of the token's secret. The cluster stores just a hash.
     pub secret: Secret,
 }
 
 impl Admin {
-    /// Returns the identity and the grants of this client. Any node answers, also without a leader.
+    /// Returns the identity and role grants of this client. Any node can answer, even without a leader.
     ///
     /// # Errors
-    /// See [`CallError`]. Invalid credentials are refused only where roles are required; elsewhere the identity is empty.
+    /// See [`CallError`]. Invalid credentials are refused only where roles are required; elsewhere the identity is
+    /// empty.
     pub async fn caller(&self) -> Result<GetCallerResponse, CallError> {
         let request = GetCallerRequest {};
         self.call(Kind::ReadAnywhere, request).await
@@ -36,7 +37,8 @@ impl Admin {
     /// Creates a token, whose identity is `token:NAME`.
     ///
     /// # Errors
-    /// See [`CallError`]. After an unknown outcome the token may exist with a secret that nobody has: revoke it.
+    /// See [`CallError`]. If the outcome is unknown, the token may exist although its secret was never received, and
+    /// should be revoked.
     pub async fn create_token(
         &self,
         name: &str,
@@ -87,7 +89,8 @@ impl Admin {
         }
     }
 
-    /// Invalidates a token, removes its grants and ends its streams. Returns false if it was already revoked.
+    /// Revokes a token, removes its role grants and closes the streams that use it. Returns false if the token was
+    /// already revoked.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -115,7 +118,7 @@ impl Admin {
         self.call(Kind::Repeatable, request).await
     }
 
-    /// Removes exactly this grant.
+    /// Removes the role grant that matches `grant` exactly.
     ///
     /// # Errors
     /// See [`CallError`]. Refused if the grant does not exist, or if no admin would remain.
@@ -125,7 +128,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Returns one page of the grants, ordered by identity.
+    /// Returns one page of the role grants, ordered by identity.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -136,7 +139,7 @@ impl Admin {
         self.call(Kind::Read, request).await
     }
 
-    /// Returns every grant of `identity`, or of all identities if it is empty.
+    /// Returns every role grant of `identity`, or of all identities if `identity` is empty.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -160,7 +163,7 @@ impl Admin {
         }
     }
 
-    /// Says whether an identity may act in a role, and why.
+    /// Returns whether an identity may act in a role, with an explanation.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -171,8 +174,8 @@ impl Admin {
         self.call(Kind::Read, request).await
     }
 
-    /// Denies the client certificate with this hexadecimal serial number and ends its streams, or allows it again.
-    /// Returns false if nothing changed.
+    /// Denies the client certificate with this hexadecimal serial number and closes the streams that use it, or allows
+    /// the certificate again if `denied` is false. Returns false if nothing changed.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -199,7 +202,7 @@ impl Admin {
         Ok(response.serials)
     }
 
-    /// Sets the number of days for which audit rows are kept, and returns the previous one.
+    /// Sets the number of days for which audit rows are kept, and returns the previous setting.
     ///
     /// # Errors
     /// See [`CallError`].

@@ -6,17 +6,17 @@ use crate::error::{CallError, Refusal};
 use ordo_wire::convert::{AuditHash, audit_hash};
 use ordo_wire::v1::{ListAuditRowsRequest, ListAuditRowsResponse, Reason};
 
-/// Result of a check of the audit rows.
+/// The result of verifying the audit trail's hash chain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AuditCheck {
     /// Number of rows that were checked.
     pub rows: u64,
-    /// The first row that is missing, or is not as it was written.
+    /// The number of the first row that is missing or was altered; `None` if the chain is intact.
     pub broken: Option<u64>,
 }
 
 impl Admin {
-    /// Returns a page of what operators did, oldest first.
+    /// Returns one page of the audit trail, oldest first.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -27,7 +27,8 @@ impl Admin {
         self.call(Kind::Read, request).await
     }
 
-    /// Checks that each audit row follows the one before it, from the last one that is no longer kept on.
+    /// Verifies the hash chain of all retained audit rows, starting from the hash of the last row that is no longer
+    /// retained.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::PermissionDenied`] if the caller may not see every row in full.

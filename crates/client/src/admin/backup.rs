@@ -19,12 +19,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::service::interceptor::InterceptedService;
 
-/// Time that a node has to take its snapshot, for which it reads every new table file.
+/// Timeout for a node to take its snapshot. The timeout is long because the node reads every new table file.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(30 * 60);
-/// Time that a node has to send the next chunk.
+/// Timeout for a node to send the next chunk of a file.
 const CHUNK_WITHIN: Duration = Duration::from_secs(120);
 
-/// A snapshot that a node keeps until this is dropped. See [`Admin::read_backup`].
+/// Reads the files of a node's snapshot. The node keeps the snapshot until the reader is dropped. See
+/// [`Admin::read_backup`].
 pub struct BackupReader {
     address: String,
     snapshot: BackupSnapshot,
@@ -44,15 +45,15 @@ impl fmt::Debug for BackupReader {
 }
 
 impl Admin {
-    /// Has a node take a snapshot of its state, and returns a reader of its files. Needs the role `admin` on all
-    /// interfaces, and leaves an audit row.
+    /// Asks a node to take a snapshot of its state, and returns a reader for the snapshot's files. Needs the role
+    /// `admin` on all interfaces, and leaves an audit row.
     ///
-    /// Without `node_id` it tries the followers in the order of their ids, then the learners, then the leader. Nodes have
-    /// different table files, so backups from the same node share the most.
+    /// Without `node_id`, the followers are tried in the order of their ids, then the learners, then the leader. Table
+    /// files differ between nodes, so successive backups share the most files if they come from the same node.
     ///
     /// # Errors
-    /// See [`CallError`]. [`Reason::InvalidField`] if `node_id` is no member, and [`Reason::Backup`] if the node cannot
-    /// take a snapshot now.
+    /// See [`CallError`]. [`Reason::InvalidField`] if `node_id` is not a member, and [`Reason::Backup`] if the node
+    /// cannot take a snapshot now.
     pub async fn read_backup(&self, node_id: Option<u64>) -> Result<BackupReader, CallError> {
         let members = self.cluster_status().await?.nodes;
         let mut last = no_such_member(&members, node_id);
@@ -100,13 +101,14 @@ impl Admin {
 }
 
 impl BackupReader {
-    /// The snapshot's log index and its files.
+    /// Returns the snapshot's log index and list of files.
     #[must_use]
     pub const fn snapshot(&self) -> &BackupSnapshot {
         &self.snapshot
     }
 
-    /// Asks for a file, which [`Self::next_chunk`] then returns. The rest of the previous file is discarded.
+    /// Requests a file of the snapshot, whose contents [`Self::next_chunk`] then returns. The unread rest of the
+    /// previous file is discarded.
     ///
     /// # Errors
     /// As for [`Self::next_chunk`].
@@ -125,11 +127,11 @@ impl BackupReader {
         Ok(())
     }
 
-    /// The next part of the requested file; `None` at its end. The caller should compare length and checksum with those
-    /// in [`Self::snapshot`].
+    /// Returns the next chunk of the requested file, or `None` at the end of the file. The caller should compare the
+    /// file's length and checksum with those in [`Self::snapshot`].
     ///
     /// # Errors
-    /// If the stream ends, for example with [`Reason::Backup`]. The snapshot is then gone.
+    /// The stream has ended, for example with [`Reason::Backup`]. The snapshot is then no longer available.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, CallError> {
         if !self.is_reading {
             return Ok(None);
@@ -152,7 +154,8 @@ async fn next_part(
     Ok(response.map_err(|_| silent(address, within))??.part)
 }
 
-/// The nodes to try, in order.
+/// Returns the nodes to ask for a backup, in order of preference: followers, learners, then the leader. With a
+/// `node_id`, returns only that node.
 fn candidates(mut members: Vec<Node>, node_id: Option<u64>) -> Vec<Node> {
     members.retain(|node| node_id.is_none_or(|wanted| node.node_id == wanted));
     members.sort_by_key(|node| {

@@ -1,7 +1,8 @@
 //! Sends a call to the leader and decides whether to retry it.
 //!
-//! An `async fn` is compiled again in each crate that awaits it, and a generic one for each type. So the generic
-//! functions here only encode and decode, and those that do the work return boxed futures.
+//! An `async fn` is compiled again in each crate that awaits it, and a generic one for each type. To avoid that
+//! duplication, the generic functions here only encode and decode, and the functions that do the work return boxed
+//! futures.
 
 use super::Admin;
 use crate::dialer::Transport;
@@ -17,23 +18,24 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
-/// Kind of call: decides when it is repeated, and what an answer says about the node.
+/// Classifies an admin call. The kind decides when the call is retried, and whether a response shows that the node is
+/// the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Answered by the leader; a repeat does no harm.
+    /// A read that only the leader answers. Safe to retry.
     Read,
-    /// Answered by any node.
+    /// A read that any node can answer, so a response does not identify the leader.
     ReadAnywhere,
-    /// Repeated only if the previous try was certainly not executed.
+    /// A change that is retried only if the previous attempt was certainly not executed.
     Change,
-    /// A change that may be repeated: the second time it does nothing.
+    /// An idempotent change, which is safe to retry.
     Repeatable,
-    /// The same, but not repeated after back-pressure.
+    /// An idempotent change that fails at once on back-pressure instead of being retried.
     RepeatableWithoutWaiting,
 }
 
 impl Kind {
-    /// The kind of a change that may be a dry run.
+    /// Returns `Read` for a dry run, and `Change` otherwise.
     pub(crate) const fn change_unless(dry_run: bool) -> Self {
         if dry_run { Self::Read } else { Self::Change }
     }
@@ -43,10 +45,11 @@ impl Kind {
     }
 }
 
-/// A query that a node must answer before it gets the call itself.
+/// A query that a node must answer successfully before the actual call is sent to it, for example to confirm that the
+/// node understands the call's fields.
 pub(super) struct Check {
     call: Call,
-    /// Turns the query's error into that of the call.
+    /// Converts the query's error into the error to report for the actual call.
     explain: fn(Status) -> Status,
 }
 
@@ -58,7 +61,7 @@ impl Check {
 }
 
 impl Admin {
-    /// Calls the leader, and repeats the call while that makes sense and time is left.
+    /// Calls the leader, and retries transient failures as far as `kind` allows, until the timeout.
     pub(crate) fn call<Q: Rpc>(
         &self,
         kind: Kind,
@@ -67,7 +70,8 @@ impl Admin {
         self.call_after(None, kind, request)
     }
 
-    /// The same, but only to a node that has just answered the `check`, if there is one.
+    /// Like `call`, but each attempt first sends the `check` query, if any, to the same node, and continues only if
+    /// that succeeds.
     pub(super) async fn call_after<Q: Rpc>(
         &self,
         check: Option<Check>,
@@ -80,7 +84,7 @@ impl Admin {
         Q::Response::from_frame(frame).map_err(|status| undecodable(status, kind))
     }
 
-    /// Calls the node at `address`, with one try.
+    /// Calls the node at `address` once, with the timeout `limit`.
     pub(super) async fn call_node<Q: Rpc>(
         &self,
         address: &str,
@@ -135,7 +139,8 @@ impl Admin {
                 return Err(CallError::Unsent(Box::new(leader_finder.cause(*last))));
             };
             let left = deadline.saturating_duration_since(Instant::now());
-            // A read that hangs leaves time for another node; a change is waited for.
+            // A read gets at most a third of the timeout per attempt, which leaves time to try another node. A change
+            // gets all the remaining time.
             let limit = if kind.is_read() {
                 left.min(self.timeout / 3)
             } else {
@@ -167,7 +172,8 @@ impl Admin {
         }
     }
 
-    /// Makes the call, after the check of [`Admin::for_instance`] and the given one.
+    /// Sends the call on `channel`, after verifying the instance set by [`Admin::for_instance`] and sending the `check`
+    /// query, where these apply.
     async fn checked(
         &self,
         channel: Transport,
@@ -191,7 +197,8 @@ impl Admin {
         send(call).await
     }
 
-    /// Calls the node at `address`: once, and once more if it refuses credentials that have been replaced.
+    /// Calls the node at `address` within `limit`. Retries once if the node refuses the credentials and newer ones have
+    /// been loaded.
     async fn attempt(
         &self,
         address: &str,
@@ -222,14 +229,15 @@ impl Admin {
     }
 }
 
-/// Sends a call on the channel that it is given.
+/// A closure that sends a call on the given channel and returns the encoded response.
 type Sender<'a> = dyn Fn(Transport) -> BoxFuture<'a, Result<Bytes, Status>> + Sync + 'a;
 
 fn undecodable(status: Status, kind: Kind) -> CallError {
     final_error(Box::new(status.into()), kind)
 }
 
-/// Explains the error of a node that does not have a call.
+/// Rewords an `Unimplemented` error to say that `what` needs nodes of `version`, followed by `remedy`. Other errors are
+/// returned unchanged.
 pub(crate) fn needs_version(
     error: CallError,
     what: &str,
@@ -251,7 +259,8 @@ const fn is_back_pressure(refusal: &Refusal) -> bool {
     )
 }
 
-/// Error of a call whose refusal is not retried.
+/// Converts the refusal of a call that will not be retried into a `CallError`, which tells whether the call may have
+/// been executed.
 pub(super) fn final_error(refusal: Box<Refusal>, kind: Kind) -> CallError {
     use ordo_wire::v1::Reason::{OutcomeUnknown, Unspecified};
     if !refusal.is_transient() {
@@ -261,12 +270,12 @@ pub(super) fn final_error(refusal: Box<Refusal>, kind: Kind) -> CallError {
     } else if matches!(refusal.reason, Unspecified | OutcomeUnknown) {
         CallError::OutcomeUnknown(refusal)
     } else {
-        // A node that gives another reason has refused it, if only for now.
+        // Any other reason comes from a node that refused the call, even if only temporarily.
         CallError::Refused(refusal)
     }
 }
 
-/// Unwraps a field that the protocol guarantees to be present.
+/// Unwraps a response field that the protocol guarantees to be present. A missing field gives `OutcomeUnknown`.
 pub(super) fn present<T>(field: Option<T>) -> Result<T, CallError> {
     let missing = || {
         Refusal::local(

@@ -13,7 +13,8 @@ use std::time::Duration;
 use uuid::Uuid;
 
 impl Admin {
-    /// Makes the node at `address` and its configured peers a cluster, and returns its id. Works only once.
+    /// Forms a cluster from the node at `address` and its configured peers, and returns the cluster's id. A cluster can
+    /// be initialized only once.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -22,7 +23,7 @@ impl Admin {
         Ok(uuid_of(&called.await?.cluster_id))
     }
 
-    /// Returns the cluster as one of its nodes sees it: the leader, if one is known. Only an answer with
+    /// Returns the cluster's status as seen by one node, which is the leader if one is known. Only a response with
     /// `leader_confirmed` is confirmed by a quorum.
     ///
     /// # Errors
@@ -32,18 +33,19 @@ impl Admin {
         self.call(Kind::ReadAnywhere, request).await
     }
 
-    /// The nodes' addresses that this client knows: the given ones, then those that it has learned.
+    /// Returns the node addresses that this client knows: the configured ones first, then those learned from the
+    /// cluster.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.cluster.addresses()
     }
 
-    /// Makes the next call go to the node at `address` first, for a caller that has just seen it lead.
+    /// Makes the next call try the node at `address` first. Use this after learning that the node is the leader.
     pub fn try_first(&self, address: &str) {
         self.cluster.set_leader(address);
     }
 
-    /// Returns the cluster as the node at `address` sees it. One try, of 2 s at most.
+    /// Returns the cluster's status as seen by the node at `address`. Makes one attempt, of at most 2 s.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -55,7 +57,8 @@ impl Admin {
         self.status_of(address, limit, false).await
     }
 
-    /// Like [`Admin::cluster_status_of`], with a hash of the node's whole state, which it has to read in full. One try.
+    /// Like [`Admin::cluster_status_of`], but also returns a hash of the node's state, for which the node reads all of
+    /// its state. Makes one attempt, with the normal call timeout.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -84,7 +87,8 @@ impl Admin {
         self.add_node_with_warning(node).await.map(drop)
     }
 
-    /// Like [`Self::add_node`], but returns the leader's warning about the node's public address, which may be empty.
+    /// Like [`Self::add_node`], but returns the leader's warning about the node's public address. The string is empty
+    /// if there is no warning.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -92,7 +96,8 @@ impl Admin {
         Ok(self.call(Kind::Change, node).await?.warning)
     }
 
-    /// Makes a learner a voter. If the comparison of its state hash takes longer than 5 s, that ends after the promotion.
+    /// Promotes a learner to a voter. The leader first compares the learner's state hash with a voter's, and refuses if
+    /// they differ. If the comparison takes longer than 5 s, the learner is promoted while the comparison continues.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -105,10 +110,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Makes a learner a voter only if its state hash is known to be a voter's.
+    /// Promotes a learner to a voter, but only once its state hash is known to equal a voter's.
     ///
     /// # Errors
-    /// See [`CallError`]. A refusal with a retry delay means that the comparison goes on, so repeat the call.
+    /// See [`CallError`]. A refusal with a retry delay means that the comparison is still running, so repeat the call.
     pub async fn promote_compared_node(&self, node_id: u64) -> Result<(), CallError> {
         let request = PromoteNodeRequest {
             node_id,
@@ -118,7 +123,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Updates the address of a member that was started elsewhere with its own data directory.
+    /// Updates the address of a member that was restarted at another address with its existing data directory.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -126,7 +131,8 @@ impl Admin {
         self.move_node_with_warning(node).await.map(drop)
     }
 
-    /// Like [`Self::move_node`], but returns the leader's warning about the node's public address, which may be empty.
+    /// Like [`Self::move_node`], but returns the leader's warning about the node's public address. The string is empty
+    /// if there is no warning.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -134,8 +140,8 @@ impl Admin {
         Ok(self.call(Kind::Change, node).await?.warning)
     }
 
-    /// Takes the next step of replacing a node's data with a copy from the leader. Call it again with `continue_only` and
-    /// the returned `peer_address` until the step is `Done`.
+    /// Takes the next step of replacing a node's data with a copy from the leader. Call this again with `continue_only`
+    /// and the returned `peer_address` until the step is `Done`.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -159,7 +165,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Gives up the other history of a node that is not a member, which ends its problem. A member with that id stays.
+    /// Abandons the divergent history held by a node that is not a member, which clears the problem that the status
+    /// shows for that node. The membership does not change, even if a member has the same id.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -172,7 +179,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Hands leadership to a node, or to any other voter for `None`; returns the new leader.
+    /// Transfers leadership to the node `node_id`, or to any other voter for `None`. Returns the new leader's id.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -184,8 +191,8 @@ impl Admin {
         Ok(response.leader_id)
     }
 
-    /// Has the node at `address` free the disk space that it no longer needs. One try. It can take minutes, so set
-    /// [`Admin::timeout`] accordingly; the node continues after a time-out.
+    /// Asks the node at `address` to free the disk space that it no longer needs. Makes one attempt, which can take
+    /// minutes, so set [`Admin::timeout`] accordingly. The node continues even if the call times out.
     ///
     /// # Errors
     /// See [`CallError`].

@@ -12,7 +12,8 @@ use ordo_wire::v1::{
 };
 
 impl Admin {
-    /// Returns one page of an interface's dead letters, ordered by sequence. With a `limit` of 0 the node chooses.
+    /// Returns one page of an interface's dead letters, ordered by sequence. With a `limit` of 0, the node chooses the
+    /// page size.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -43,7 +44,7 @@ impl Admin {
         self.call_after(probe, Kind::Read, request).await
     }
 
-    /// Returns a dead letter with its payload and history. `destination` is empty for one that failed in a stage.
+    /// Returns a dead letter with its payload and history. `destination` is empty for a message that failed in a stage.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -82,8 +83,8 @@ impl Admin {
         .await
     }
 
-    /// Like [`Admin::discard_dead_letter`]. With a `turn`, that of an unreleased message as it was read, it is refused
-    /// where another decision came first.
+    /// Like [`Admin::discard_dead_letter`]. For an unreleased message, the request may carry the `turn` that the caller
+    /// last read. The call is then refused if another decision has changed the turn.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -95,7 +96,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Redrives a dead letter: in place, or at the tail unless `in_place_only`.
+    /// Redrives a dead letter under its old sequence (in place) if possible. Otherwise the message is appended at the
+    /// tail, unless `in_place_only` is set.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -117,8 +119,9 @@ impl Admin {
         .await
     }
 
-    /// Like [`Admin::redrive_dead_letter`], with other contents if the request has an `edit`. With a `turn`, that of an
-    /// unreleased message as it was read, it is refused where another decision came first.
+    /// Like [`Admin::redrive_dead_letter`], but replaces the message's contents if the request has an `edit`. For an
+    /// unreleased message, the request may carry the `turn` that the caller last read. The call is then refused if
+    /// another decision has changed the turn.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -130,8 +133,9 @@ impl Admin {
         self.call(Kind::Change, request).await
     }
 
-    /// Redrives the dead letters that fit a filter: those that are not released in place, the others as one block at the
-    /// tail, in their old order. With `dry_run` nothing changes, and the answer says what would be done.
+    /// Redrives the dead letters that match a filter. Unreleased messages keep their sequences, and released ones are
+    /// appended at the tail as one block, in their old order. With `dry_run` nothing changes, and the response says
+    /// what would be done.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -144,8 +148,8 @@ impl Admin {
         self.call_after(probe, kind, request).await
     }
 
-    /// Discards the dead letters that fit a filter, all or none of them. With `dry_run` nothing changes, and the answer says
-    /// which ones they are.
+    /// Atomically discards the dead letters that match a filter. With `dry_run` nothing changes, and the response says
+    /// which dead letters match.
     ///
     /// # Errors
     /// See [`CallError`].

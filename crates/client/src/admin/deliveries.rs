@@ -13,10 +13,12 @@ use ordo_wire::v1::{
 };
 
 impl Admin {
-    /// Gives up checkpoint + 1 for one destination: it becomes a dead letter for it, as if the receiver had rejected
-    /// it. `turn` is the destination's turn as it was read: if another answer or decision came first, the call is
-    /// refused ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) and nothing changes. Returns the destination's new
-    /// turn.
+    /// Skips a destination's first unacknowledged message (`sequence`, which must be checkpoint + 1), and returns the
+    /// destination's new turn. The message becomes a dead letter for that destination, as if the receiver had rejected
+    /// it.
+    ///
+    /// `turn` is the destination's turn that the caller last read. If another answer or decision has changed the turn,
+    /// the call is refused ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) and nothing changes.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -39,9 +41,11 @@ impl Admin {
         Ok(response.turn)
     }
 
-    /// Ends a destination's pause or hold, so that checkpoint + 1 is sent now; one that is not paused stays as it is.
-    /// With a `turn` it is refused where another answer or decision came first. The destination's turn then.
-    /// The hold of a receiver that is ahead after a restore ends only for a caller with the role `operator`.
+    /// Ends a destination's pause or hold, so that its first unacknowledged message is sent now, and returns the
+    /// destination's resulting turn. A destination that is not paused is unchanged.
+    ///
+    /// With a `turn`, the call is refused if another answer or decision has changed the turn. Ending the hold of a
+    /// receiver that is ahead of the cluster after a restore needs the role `operator`.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -62,7 +66,8 @@ impl Admin {
         self.resume(request).await
     }
 
-    /// Like [`Admin::resume_delivery`] with a turn, but it never ends the hold of a receiver that is ahead.
+    /// Like [`Admin::resume_delivery`] with a turn, but never ends the hold of a receiver that is ahead of the cluster
+    /// after a restore.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::Held`](ordo_wire::v1::Reason::Held) if the receiver is ahead.
@@ -86,9 +91,9 @@ impl Admin {
         Ok(response.turn)
     }
 
-    /// Says that a destination's receiver already has everything through a sequence, so that it is not sent, and ends the
-    /// hold of a receiver that is ahead. Messages that are not released yet still pass their stages. Returns the
-    /// destination afterward.
+    /// Declares that a destination's receiver already has all messages up to and including `through_sequence`, so that
+    /// they are not sent. Also ends the hold of a receiver that is ahead of the cluster after a restore. Unreleased
+    /// messages still pass their stages. Returns the destination's new state.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -121,7 +126,7 @@ impl Admin {
                 .await?;
         }
         if request.unmatched > 0 {
-            // An older node would dismiss all late rejections instead.
+            // An older node would ignore `unmatched`, and dismiss all late rejections instead.
             self.require_level(super::levels::LEVEL_6, "dismissing unmatched rejections")
                 .await?;
         }
@@ -129,7 +134,8 @@ impl Admin {
         response.map_err(before_version_0_4("dismissing a rejection", None))
     }
 
-    /// Finds, for each of up to 256 replies, the delivered messages that await one like it.
+    /// Finds the delivered messages that still await a receiver's reply matching each query. Takes up to 256 queries,
+    /// and returns one result per query.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -143,7 +149,7 @@ impl Admin {
         Ok(response.results)
     }
 
-    /// Changes what a destination awaits from its receiver. Needs feature level 7.
+    /// Updates the set of replies that a destination awaits from its receiver. Needs feature level 7.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -151,10 +157,11 @@ impl Admin {
         self.call(Kind::Repeatable, request).await.map(drop)
     }
 
-    /// Has the status show that a gateway, which takes at most `limit_bytes`, has refused a message for its size.
+    /// Reports that a gateway refused a message for exceeding its limit of `limit_bytes`, so that the cluster's status
+    /// shows the refusal.
     ///
     /// # Errors
-    /// See [`CallError`]. Nodes before version 0.7 refuse it.
+    /// See [`CallError`]. Nodes before version 0.7 refuse the call.
     pub async fn note_oversized(&self, interface: &str, limit_bytes: u32) -> Result<(), CallError> {
         let request = NoteOversizedRequest {
             interface: interface.to_owned(),
@@ -163,10 +170,10 @@ impl Admin {
         self.call(Kind::Repeatable, request).await.map(drop)
     }
 
-    /// Has the status show a gateway's warnings.
+    /// Reports a gateway's warnings, so that the cluster's status shows them.
     ///
     /// # Errors
-    /// See [`CallError`]. Nodes before version 0.8 refuse it.
+    /// See [`CallError`]. Nodes before version 0.8 refuse the call.
     pub async fn report_gateway(
         &self,
         report: ReportGatewayRequest,
@@ -174,8 +181,8 @@ impl Admin {
         self.call(Kind::Repeatable, report).await
     }
 
-    /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: at
-    /// most eight notes per message, of 1,024 bytes each; longer ones are cut. A repeated note is stored once.
+    /// Adds a note to a message's history, for a remark that the receiver made after the delivery was acknowledged. A
+    /// message can have at most eight notes, and each is truncated to 1,024 bytes. A repeated note is stored once.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::NotAcknowledged`](ordo_wire::v1::Reason::NotAcknowledged) as long as the

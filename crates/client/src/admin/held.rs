@@ -9,8 +9,8 @@ use ordo_wire::v1::{
 };
 
 impl Admin {
-    /// Returns one page of what waits for an operator: failed messages, destinations whose receiver refused something,
-    /// keys, and orders that were left open for too long.
+    /// Returns one page of the items that need an operator's decision: failed messages, destinations whose receiver
+    /// refused a message, held keys, and multipart orders that were left open for too long.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -18,7 +18,8 @@ impl Admin {
         self.call(Kind::Read, request).await
     }
 
-    /// Returns everything that waits for an operator on interfaces whose names begin with `prefix`.
+    /// Returns all items that need an operator's decision, as in `list_held`, on interfaces whose names begin with
+    /// `prefix`.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -46,8 +47,8 @@ impl Admin {
         }
     }
 
-    /// Ends the hold that a restore has put on interfaces, with as many calls as that takes, and returns the sums of
-    /// their counts. What is not held stays as it is, so it can be repeated.
+    /// Ends the restore hold on the selected interfaces. Makes as many calls as needed, and returns their counts
+    /// summed. Interfaces that are not held are unchanged, so the call is idempotent.
     ///
     /// # Errors
     /// See [`CallError`]. Some of the interfaces may have been released.
@@ -71,8 +72,8 @@ impl Admin {
         }
     }
 
-    /// Decides about a failed message that is not released, or about what a destination's receiver refused. Where the
-    /// request names a turn and another decision came first it is refused
+    /// Applies an operator's decision to an unreleased failed message, or to a message that a destination's receiver
+    /// refused. If the request carries a turn and another decision has changed that turn, the call is refused
     /// ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) and nothing changes.
     ///
     /// # Errors
@@ -85,8 +86,8 @@ impl Admin {
         self.call(Kind::Change, request).await
     }
 
-    /// Ends the hold of a key: its messages enter again at the tail, in order of their origins. The request names the
-    /// hold's generation, and is refused like [`Admin::resolve_message`].
+    /// Ends the hold on a key. The key's messages re-enter the interface at the tail, ordered by origin. The request
+    /// carries the hold's generation, and is refused if that is stale, like the turn in [`Admin::resolve_message`].
     ///
     /// # Errors
     /// See [`CallError`].

@@ -17,7 +17,7 @@ impl Admin {
     /// the recommended settings.
     ///
     /// # Errors
-    /// See [`CallError`]; the same goes for all calls below.
+    /// See [`CallError`].
     pub async fn create_interface(
         &self,
         name: &str,
@@ -31,8 +31,8 @@ impl Admin {
         .await
     }
 
-    /// Like [`Admin::create_interface`], with everything that the request may say: `held` puts an operator hold on every
-    /// destination, and `first_sequence` numbers the first message. Both need feature level 4, and
+    /// Like [`Admin::create_interface`], but takes the full request: `held` puts an operator hold on every destination,
+    /// and `first_sequence` sets the sequence of the first message. Both need feature level 4, and
     /// `first_sequence_pending` needs level 5.
     ///
     /// # Errors
@@ -65,8 +65,8 @@ impl Admin {
         .await
     }
 
-    /// Like [`Admin::update_interface`], with everything that the request may say: a change that releases what is held is
-    /// refused ([`Reason::Held`](ordo_wire::v1::Reason::Held)) unless it says `release_held`. `live` and `update_mask`
+    /// Like [`Admin::update_interface`], but takes the full request. A change that would release held messages is
+    /// refused ([`Reason::Held`](ordo_wire::v1::Reason::Held)) unless `release_held` is set. `live` and `update_mask`
     /// need feature level 6.
     ///
     /// # Errors
@@ -79,8 +79,8 @@ impl Admin {
         present(self.call(Kind::Change, request).await?.interface)
     }
 
-    /// Changes the settings in which the request's whole configuration differs from `before`, the one that was read.
-    /// All others stay as they are, also those that this version of the library does not know.
+    /// Updates only the settings in which the request's configuration differs from `before`, the configuration that the
+    /// caller read. All other settings are preserved, including those that this version of the library does not know.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -90,7 +90,7 @@ impl Admin {
         mut request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
         self.require(needed_to_update(&request)).await?;
-        // A leader that ignores the mask takes the whole configuration.
+        // An older leader ignores the mask and applies the whole configuration.
         request.update_mask = request
             .config
             .as_ref()
@@ -99,8 +99,8 @@ impl Admin {
         present(response.interface)
     }
 
-    /// Removes an interface. It has to be drained and without dead letters, unless `discard` says that what is there may be
-    /// lost. Its name is free afterwards.
+    /// Deletes an interface and frees its name. The interface must be drained and have no dead letters, unless
+    /// `discard` allows the remaining messages to be lost.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -113,13 +113,13 @@ impl Admin {
         Ok(())
     }
 
-    /// Creates, updates and deletes up to 1,000 interfaces. Each change succeeds or fails by itself; its result is the new
-    /// configuration version (0 for a deletion) or the refusal. With `dry_run` nothing changes, and the results say
-    /// what would be refused.
+    /// Creates, updates and deletes up to 1,000 interfaces. Each change succeeds or fails independently, and its result
+    /// is the new configuration version (0 for a deletion) or the refusal. With `dry_run` nothing changes, and the
+    /// results say which changes would be refused.
     ///
     /// # Errors
-    /// See [`CallError`]. The whole call is refused if the caller lacks a role for one of the changes, by nodes of
-    /// version 0.1, and below feature level 4 if a creation has `held` or `first_sequence`.
+    /// See [`CallError`]. The whole call is refused if the caller lacks a role for one of the changes, if the nodes
+    /// have version 0.1, or if a creation has `held` or `first_sequence` below feature level 4.
     pub async fn change_interfaces(
         &self,
         changes: Vec<InterfaceChange>,
@@ -128,8 +128,8 @@ impl Admin {
         self.change_instances(changes, Vec::new(), dry_run).await
     }
 
-    /// Like [`Admin::change_interfaces`], with the [instance](Admin::for_instance) that each change is meant for; an empty
-    /// one stands for any. Nodes before version 0.3 ignore them.
+    /// Like [`Admin::change_interfaces`], with the [instance](Admin::for_instance) that each change is meant for. An
+    /// empty string matches any instance. Nodes before version 0.3 ignore `instances`.
     ///
     /// # Errors
     /// See [`Admin::change_interfaces`].
@@ -169,7 +169,7 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Returns an interface: its configuration and its state.
+    /// Returns an interface's configuration and state.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -181,12 +181,12 @@ impl Admin {
         present(response.interface)
     }
 
-    /// Asks for a repair of a quarantined interface: everything that can be derived is derived afresh, and the
-    /// quarantine is lifted if all invariants hold then. An interface that is not quarantined stays as it is.
+    /// Repairs a quarantined interface: recomputes all derived state, and lifts the quarantine if all invariants then
+    /// hold. An interface that is not quarantined is unchanged.
     ///
     /// # Errors
-    /// See [`CallError`]. [`Reason::Quarantined`](ordo_wire::v1::Reason::Quarantined) if an invariant still does not
-    /// hold; the text names it.
+    /// See [`CallError`]. [`Reason::Quarantined`](ordo_wire::v1::Reason::Quarantined) if an invariant is still
+    /// violated. The error's text names the invariant.
     pub async fn repair_interface(&self, name: &str) -> Result<Interface, CallError> {
         let request = RepairInterfaceRequest {
             name: name.to_owned(),

@@ -1,4 +1,4 @@
-//! Raises the cluster's feature level, and checks it before a call that depends on it.
+//! Raises the cluster's feature level, and checks the level before a call that depends on it.
 
 use super::Admin;
 use super::call::Kind;
@@ -10,22 +10,24 @@ use ordo_wire::v1::{
 };
 use tonic::Code;
 
-/// Feature level that brings `hold key`, `max_losses` and `halt_after_failures` of destinations.
+/// The feature level that adds the destination settings `hold key`, `max_losses` and `halt_after_failures`.
 const DESTINATION_POLICIES_LEVEL: u32 = 3;
-/// Feature level that brings operator holds, first sequences, switching back, kept headers and chained stages.
+/// The feature level that adds operator holds, first sequences, switching back, kept headers and chained stages.
 pub(super) const LEVEL_4: u32 = 4;
-/// Feature level that brings originals, the receivers' replies, `managed_by`, pending first sequences and holds by reason.
+/// The feature level that adds originals, receivers' replies, `managed_by`, pending first sequences, and one operator
+/// hold per reason.
 pub(super) const LEVEL_5: u32 = 5;
-/// Feature level that brings unmatched rejections, live changes of stages and update masks.
+/// The feature level that adds unmatched rejections (those that match no message), live changes of stages, and update
+/// masks.
 pub(super) const LEVEL_6: u32 = 6;
-/// Feature level that brings awaited replies.
+/// The feature level that adds tracking of the replies that a destination awaits from its receiver.
 pub(super) const LEVEL_7: u32 = 7;
-/// Feature level that brings lists by the time of processing or delivery.
+/// The feature level that adds selecting messages by the time of their processing or delivery.
 pub(super) const LEVEL_8: u32 = 8;
 
 impl Admin {
-    /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone; repeating it
-    /// changes nothing.
+    /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone. The call is
+    /// idempotent.
     ///
     /// # Errors
     /// See [`CallError`]. Refused until every member, learners included, confirms that it supports that level.
@@ -34,13 +36,15 @@ impl Admin {
         self.call(Kind::Repeatable, request).await
     }
 
-    /// Refuses a feature that the cluster does not have. A leader of version 0.1 would ignore its fields.
+    /// Fails unless the cluster has `DESTINATION_POLICIES_LEVEL`, naming `feature` in the error. The client must check
+    /// this, because a leader of version 0.1 would silently ignore the feature's fields.
     pub(super) async fn check_level(&self, feature: &str) -> Result<(), CallError> {
         self.require_level(DESTINATION_POLICIES_LEVEL, feature)
             .await
     }
 
-    /// Refuses an edit from the original below [`LEVEL_5`]. Nodes before version 0.4 would store an empty payload.
+    /// Fails if `edit` starts from the message's original and the cluster is below [`LEVEL_5`]. Nodes before version
+    /// 0.4 would store an empty payload instead.
     pub(super) async fn check_edit(&self, edit: Option<&MessageEdit>) -> Result<(), CallError> {
         if edit.is_some_and(|edit| edit.from_original) {
             self.require_level(LEVEL_5, "starting from the original")
@@ -70,7 +74,8 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn has_level(&self, level: u32) -> Result<bool, CallError> {
-        // Finds the leader: a follower may not have applied the level yet.
+        // This call only serves to find the leader, so that the status comes from there. A follower may not have
+        // applied the latest level yet.
         let request = ListInterfacesRequest {
             limit: 1,
             ..ListInterfacesRequest::default()
@@ -88,7 +93,8 @@ fn needs_level(level: u32, feature: &str) -> CallError {
     CallError::Refused(Box::new(refusal))
 }
 
-/// Words the error of a node that lacks a call of [`LEVEL_4`] like that of a cluster below that level.
+/// Returns an error mapper for calls added with [`LEVEL_4`]. It turns an older node's `Unimplemented` into the error
+/// that `feature` needs that level.
 pub(super) fn on_older_nodes(feature: &str) -> impl FnOnce(CallError) -> CallError {
     move |error| match error.refusal().code {
         Code::Unimplemented => needs_level(LEVEL_4, feature),
@@ -96,13 +102,14 @@ pub(super) fn on_older_nodes(feature: &str) -> impl FnOnce(CallError) -> CallErr
     }
 }
 
-/// The error for a request that only nodes of version 0.4 understand.
+/// Returns the error saying that the operation `what` needs nodes of version 0.4.
 pub(super) fn needs_version_0_4(what: &str) -> CallError {
     let text = format!("{what} needs nodes of version 0.4; upgrade the cluster first");
     CallError::Refused(Box::new(Refusal::local(Code::Unimplemented, text)))
 }
 
-/// Words the error of a node before version 0.4, which lacks a call, or refuses the `field` that it reads instead of a newer one.
+/// Returns an error mapper that reports that `what` needs version 0.4. An older node is recognized because it either
+/// lacks the call, or ignores a newer field and therefore reports `field` as invalid.
 pub(super) fn before_version_0_4(
     what: &str,
     field: Option<&str>,
@@ -121,7 +128,8 @@ pub(super) fn before_version_0_4(
     }
 }
 
-/// A feature level, and the field that needs it. An older leader would ignore that field.
+/// The feature level that a request needs, and the name of the field that needs it; `None` if any level will do. An
+/// older leader would silently ignore that field.
 pub(super) type Needed = Option<(u32, &'static str)>;
 
 pub(super) fn needed_to_create(request: &CreateInterfaceRequest) -> Needed {

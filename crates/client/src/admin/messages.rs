@@ -15,12 +15,12 @@ use ordo_wire::v1::{
 };
 use uuid::Uuid;
 
-/// Selects a message of an interface.
+/// Selects a message of an interface, by sequence or by id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageSelector {
-    /// By its sequence.
+    /// Selects the message with this sequence.
     Sequence(u64),
-    /// By its id.
+    /// Selects the message with this message id.
     Id(Uuid),
 }
 
@@ -37,7 +37,8 @@ impl Admin {
         present(self.get_message_response(interface, message).await?.message)
     }
 
-    /// Like [`Admin::get_message`], with the whole response, which says whether the key and the headers are withheld.
+    /// Like [`Admin::get_message`], but returns the whole response, which says whether the key and the headers are
+    /// withheld.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -57,7 +58,8 @@ impl Admin {
         self.call(Kind::Read, request).await
     }
 
-    /// Finds messages by what they have, or by when they came, in order of their sequences.
+    /// Finds an interface's messages by id, key, indexed header or origin, or by the time at which they were accepted.
+    /// The results are in sequence order.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -68,7 +70,8 @@ impl Admin {
         self.call(Kind::Read, request).await
     }
 
-    /// Accounts for some sequences of an interface: what became of them for each destination.
+    /// Reports, for each destination, what happened to the messages in one page of an interface's sequences, starting
+    /// after `after_sequence`.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -79,8 +82,8 @@ impl Admin {
         self.call(Kind::Read, request).await
     }
 
-    /// Stops a message that is not released or waits for its key; or, with a destination, a released one that this
-    /// destination has not acknowledged. A skip marker takes its place.
+    /// Cancels a message that is unreleased or parked. With a destination, cancels a released message that the
+    /// destination has not acknowledged. A skip marker takes the message's place.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -91,8 +94,8 @@ impl Admin {
         self.call(Kind::Change, request).await
     }
 
-    /// Sends delivered messages to one destination once more, as new sequences at the tail in their old order. Their
-    /// payloads have to be kept: see `keep_payload_hours` of the interface.
+    /// Resends delivered messages to one destination, as new sequences at the tail in their old order. Their payloads
+    /// must still be retained; see the interface's `keep_payload_hours`.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if a payload or record is no longer kept.
@@ -108,8 +111,9 @@ impl Admin {
         self.call(Kind::Change, request).await.map_err(explain)
     }
 
-    /// Plans a repair and, unless it is a dry run, executes it or its next part. Call it until the response `is_finished`.
-    /// The request's id makes that safe. A large plan takes long, so the call may take six times the usual time-out.
+    /// Plans a repair and, unless it is a dry run, executes the plan or its next part. Repeat the call until the
+    /// response has `is_finished` set; the request's id makes repeating safe. A large plan is slow, so the call gets
+    /// six times the usual timeout.
     ///
     /// # Errors
     /// See [`CallError`]. Nodes before version 0.5 do not have the call; see [`Self::has_repairs`].
@@ -125,7 +129,8 @@ impl Admin {
         admin.call(Kind::Repeatable, request).await
     }
 
-    /// Lists one page of the repairs that are unfinished, await their check, or differ from their previews.
+    /// Lists one page of the repairs that are unfinished, have not yet been compared with their previews, or differed
+    /// from them.
     ///
     /// # Errors
     /// See [`CallError`]. Nodes before version 0.6 do not have the call.
@@ -136,7 +141,7 @@ impl Admin {
         self.call(Kind::Repeatable, request).await
     }
 
-    /// Abandons a repair, or accepts its differences. Needs feature level 7.
+    /// Abandons a repair, or accepts that its results differ from its preview. Needs feature level 7.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -156,7 +161,7 @@ impl Admin {
     }
 
     /// Sends the originals of finished messages through the stages again, as new sequences at the tail in order of
-    /// origin. With `dry_run` nothing changes, and the answer says what would be done. Needs feature level 5.
+    /// origin. With `dry_run` nothing changes, and the response says what would be done. Needs feature level 5.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if an original or record is not kept.

@@ -11,9 +11,9 @@ use ordo_wire::v1::{
 };
 
 impl Admin {
-    /// Puts an operator hold on a destination, or on all of them if `destination` is empty: nothing more is sent until
-    /// [`Admin::end_delivery_hold`]. A destination has one hold for each `reason`, or only its first below feature
-    /// level 5. The reason is shown with the hold, and has at most 255 bytes.
+    /// Puts an operator hold on a destination, or on all of the interface's destinations if `destination` is empty.
+    /// Nothing more is sent until [`Admin::end_delivery_hold`]. A destination has one hold per `reason`; below feature
+    /// level 5, only the first hold is kept. The reason is shown with the hold, and has at most 255 bytes.
     ///
     /// # Errors
     /// See [`CallError`]. Needs feature level 4.
@@ -32,9 +32,9 @@ impl Admin {
         called.await.map_err(on_older_nodes("an operator hold"))
     }
 
-    /// Ends all operator holds of a destination, or of all of them if `destination` is empty, and no other hold or pause.
-    /// With a destination and its `turn`, the call is refused ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) if the
-    /// turn has changed since it was read.
+    /// Ends all operator holds of a destination, or of all the interface's destinations if `destination` is empty.
+    /// Other kinds of hold and pauses remain. With a destination and a `turn`, the call is refused
+    /// ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) if the destination's turn has changed.
     ///
     /// # Errors
     /// See [`CallError`]. Needs feature level 4.
@@ -74,7 +74,8 @@ impl Admin {
             };
             return self.call(Kind::Change, request).await;
         }
-        // An older node would ignore the reason. A destination has only one hold there, which its turn identifies.
+        // Below level 5 a node would ignore the reason, so compare it here. A destination then has only one hold, and
+        // passing the turn ensures that the same hold is ended.
         let read = self.get_interface(interface).await?;
         let mut answer = EndDeliveryHoldResponse {
             interface: Some(read.clone()),
@@ -100,8 +101,8 @@ impl Admin {
         Ok(answer)
     }
 
-    /// Sets the sequence of the first message of an interface that has never had one. The current value is always
-    /// accepted, and changes nothing unless the first sequence is pending.
+    /// Sets the sequence of the first message of an interface that has never accepted a message. Setting the current
+    /// value always succeeds, and changes nothing unless the first sequence is still pending.
     ///
     /// # Errors
     /// See [`CallError`]. Needs feature level 4.
@@ -120,8 +121,8 @@ impl Admin {
     }
 
     /// With `true`, marks a drained interface without dead letters as switched back: its new messages belong to another
-    /// system. With `false`, clears the mark, ends the draining and puts an operator hold on every destination. The
-    /// current value changes nothing.
+    /// system. With `false`, clears the mark, ends the draining and puts an operator hold on every destination. Setting
+    /// the current value changes nothing.
     ///
     /// # Errors
     /// See [`CallError`]. Needs feature level 4.
@@ -140,8 +141,8 @@ impl Admin {
     }
 
     /// Returns, for each query in order, whether the interface exists, whether it is switched back, and which of the
-    /// message ids it has accepted. At most 1,000 interfaces and 10,000 ids. The answer reflects every change that had
-    /// completed before the call.
+    /// message ids it has accepted. A call takes at most 1,000 interfaces and 10,000 ids. The response reflects every
+    /// change that had completed before the call.
     ///
     /// # Errors
     /// See [`CallError`]. Needs feature level 4, and the role `producer` on each interface.

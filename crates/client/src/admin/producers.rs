@@ -6,7 +6,8 @@ use crate::error::CallError;
 use ordo_wire::v1::{GetProducerSequenceRequest, SetProducerSequenceRequest};
 
 impl Admin {
-    /// The last number of a producer that numbers its messages itself; 0: it has none on this interface.
+    /// Returns the last producer sequence that `interface` has recorded for a producer that numbers its own messages,
+    /// or 0 if there is none.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -23,9 +24,9 @@ impl Admin {
         Ok(response.producer_sequence)
     }
 
-    /// Changes that number, so that the producer's next message is expected under `to` + 1: for one that does not begin
-    /// at 1, or starts over. Where it is no longer `from` the call is refused
-    /// ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) and nothing changes.
+    /// Sets a producer's last recorded sequence to `to`, so that its next message must be numbered `to` + 1. Use this
+    /// for a producer whose numbering does not start at 1, or starts over. If the recorded sequence is no longer
+    /// `from`, the call is refused ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) and nothing changes.
     ///
     /// # Errors
     /// See [`CallError`].

@@ -1,4 +1,4 @@
-//! Queries across interfaces, and the contents of a message. They need nodes of version 0.2.
+//! Queries across interfaces, and reading a message's contents. These calls need nodes of version 0.2 or later.
 
 use super::Admin;
 use super::call::{Check, Kind, needs_version};
@@ -31,7 +31,7 @@ impl Admin {
         self.search(request).await
     }
 
-    /// Returns one page of the dead letters of many interfaces. It may be empty although it has a `next_cursor`.
+    /// Returns one page of the dead letters of many interfaces. A page may be empty and still have a `next_cursor`.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -42,8 +42,8 @@ impl Admin {
         self.search(request).await
     }
 
-    /// Returns one page of the messages of many interfaces that match a control id, key, header, id or sequence. It may be
-    /// empty although it has a `next_cursor`.
+    /// Returns one page of the messages of many interfaces that match a control id, key, header, id or sequence. A page
+    /// may be empty and still have a `next_cursor`.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -54,8 +54,8 @@ impl Admin {
         self.search(request).await
     }
 
-    /// Counts some of the messages of an interface or a prefix by time. Repeat the call with its `next_cursor` until that
-    /// is empty, and add the counts. Needs nodes of version 0.5.
+    /// Counts the messages of an interface or a prefix, per time period. One call may cover only part of them: repeat
+    /// it with the returned `next_cursor` until the cursor is empty, and add up the counts. Needs nodes of version 0.5.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -68,8 +68,8 @@ impl Admin {
             .map_err(|error| needs_version(error, "counting messages", "0.5", "upgrade all nodes"))
     }
 
-    /// Returns one page of the messages of an interface or a prefix, newest first. If it is `incomplete`, repeat the call
-    /// with its cursor of the same direction for the rest. Needs nodes of version 0.3.
+    /// Returns one page of the messages of an interface or a prefix, newest first. If the page is `incomplete`, get the
+    /// rest by repeating the call with the returned cursor for the same direction. Needs nodes of version 0.3.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -77,7 +77,7 @@ impl Admin {
         &self,
         request: BrowseMessagesRequest,
     ) -> Result<BrowseMessagesResponse, CallError> {
-        // Nodes before version 0.4 would search the final payloads.
+        // Nodes before version 0.4 would ignore `in_original` and search the final payloads.
         if request.cursor.is_empty()
             && request
                 .payload
@@ -86,7 +86,7 @@ impl Admin {
         {
             self.require_level(LEVEL_5, "searching originals").await?;
         }
-        // Nodes before version 0.7 would ignore these times.
+        // Nodes before version 0.7 would ignore the filters on processing and delivery time.
         if request.cursor.is_empty() && request.processed_from_ms.max(request.delivered_from_ms) > 0
         {
             self.require_level(LEVEL_8, "selecting by the time of processing or delivery")
@@ -106,8 +106,8 @@ impl Admin {
         })
     }
 
-    /// Returns the payload and headers of a message, or with a `part` its original or a receiver's whole reply. Needs the
-    /// role `reader`, and leaves an audit row.
+    /// Returns the payload and headers of a message. The request's `part` can select the message's original or a
+    /// receiver's whole reply instead. Needs the role `reader`, and leaves an audit row.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if the payload is no longer kept.
@@ -153,13 +153,13 @@ impl Admin {
     }
 }
 
-/// A cheap query that a node answers only if it knows every field of the filter. An older node would ignore the
-/// newer ones, and redrive or discard more than was selected.
+/// Builds a cheap query that succeeds only on a node that understands every field of `filter`; `None` if all versions
+/// do. An older node would ignore the newer fields, and so redrive or discard more dead letters than were selected.
 pub(super) fn probe_for(interface: &str, filter: Option<&DeadLetterFilter>) -> Option<Check> {
     let filter = filter?;
     let none = "0".repeat(12);
     let group = if filter.as_counted || filter.group.contains(reason_id::SEPARATOR) {
-        // Nodes of version 0.2 refuse the id of an exact reason.
+        // Nodes of version 0.2 refuse a group id that names an exact reason, so such an id tests for version 0.3.
         reason_id::within(&none, "")
     } else if !filter.group.is_empty() || filter.through_sequence != 0 {
         none

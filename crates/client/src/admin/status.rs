@@ -1,6 +1,6 @@
 //! Calls that describe the whole cluster: problems, interfaces by their state, clients and activity.
 //!
-//! Nodes of version 0.1 do not have them. The refusal then has the code [`tonic::Code::Unimplemented`].
+//! Nodes of version 0.1 do not have these calls. The refusal then has the code [`tonic::Code::Unimplemented`].
 
 use super::Admin;
 use super::call::{Kind, needs_version};
@@ -13,7 +13,7 @@ use ordo_wire::v1::{
 };
 
 impl Admin {
-    /// Returns what needs attention, grouped by cause, worst first.
+    /// Returns the problems that need attention, grouped by cause, worst first.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -58,8 +58,8 @@ impl Admin {
         self.call_status("showing a pipeline", request).await
     }
 
-    /// Returns the samples of throughput, backlog and latency after `after_ms` (milliseconds since 1970), or all of the
-    /// last hour for 0. Needs the role `viewer` on all interfaces.
+    /// Returns the samples of throughput, backlog and latency after `after_ms` (milliseconds since 1970), or all
+    /// samples of the last hour if `after_ms` is 0. Needs the role `viewer` on all interfaces.
     ///
     /// # Errors
     /// See [`CallError`].

@@ -1,4 +1,4 @@
-//! Moves a client's open streams to a new token in its token file, once that token is known to work.
+//! Watches a client's token file, and moves the open streams to a new token once that token is known to work.
 
 use super::Cluster;
 use crate::error::CallError;
@@ -9,15 +9,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Interval at which the file is read, and at which a new token is checked until it works.
+/// Interval at which the token file is read. A new token is checked at the same interval until it works.
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// Time after which the reason for not using a token is logged again.
+/// Interval at which an unchanged reason for not using a new token is logged again.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// Reads the token file every second, and moves all open streams to a new token, so that revoking the old one
-    /// interrupts nothing. The streams keep their grants and assignments. While the old token is valid, the client keeps
-    /// using it until the new one has all of its roles. Never returns, and does nothing without a token file.
+    /// interrupts nothing. The streams keep their grants and assignments. While the old token is valid, the client
+    /// keeps using it until the new one has all of its roles. This function never returns, and does nothing without a
+    /// token file.
     pub async fn follow_token_file(&self) {
         let credentials = &self.shared.dialer.credentials;
         let Some(path) = &credentials.token_file else {
@@ -57,7 +58,8 @@ impl Cluster {
         }
     }
 
-    /// Says why a new token cannot replace the one in use; `None` if it can.
+    /// Checks whether the token `secret` can replace the one in use. Returns `None` if so, and otherwise the reason:
+    /// the token is invalid or lacks a role.
     async fn obstacle_to(&self, secret: Secret) -> Result<Option<String>, CallError> {
         let new = self.with_token(secret).admin().caller().await?;
         if new.access_mode != "required" {
@@ -71,7 +73,7 @@ impl Cluster {
     }
 }
 
-/// Describes the first role of `old` that `new` lacks.
+/// Describes the first role grant of the caller `old` that the caller `new` lacks; `None` if `new` has them all.
 fn missing_role(old: &GetCallerResponse, new: &GetCallerResponse) -> Option<String> {
     let grants = |caller: &GetCallerResponse| -> Vec<_> {
         let converted = |grant: &RoleGrant| Some(grant_of(grant.clone()).ok()?.1);

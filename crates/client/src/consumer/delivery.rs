@@ -16,12 +16,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Longest code of a receiver's reply that the protocol allows.
+/// The protocol's size limit for the code of a receiver's reply.
 const CODE_BYTES_MAX: usize = 32;
-/// Bytes of a whole reply that it allows.
+/// The protocol's size limit for the body of a receiver's reply.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 
-/// Cuts a reply to the protocol's limits.
+/// Truncates a reply's code and body to the protocol's limits, and records the body's original size.
 pub(super) fn bounded_reply(mut reply: ReceiverReply) -> ReceiverReply {
     reply
         .code
@@ -39,34 +39,36 @@ fn note_of(code: &str, text: impl Into<String>) -> Option<AnswerAck> {
     })
 }
 
-/// The receiver's answer to a delivery. Pauses are limited to a day. Reasons are for people: they must not contain
-/// patient data, and are cut after 1,024 bytes.
+/// A consumer's answer to a delivery. Pauses are capped at one day. Reasons are human-readable, must not contain
+/// patient data, and are truncated to 1,024 bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The delivery is done.
+    /// Acknowledges the delivery and all earlier ones.
     Ack,
-    /// The receiver answered that it can't take the message now: an attempt is counted, and it comes again after the
-    /// pause.
+    /// The receiver replied that it cannot take the message now. An attempt is counted, and the message is redelivered
+    /// after the pause.
     Retry {
-        /// Pause before the next attempt.
+        /// Delay before the message is redelivered.
         after: Duration,
-        /// Reason for people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// The receiver will never take the message: it becomes a dead letter for this destination.
+    /// The receiver will never take the message, which becomes a dead letter for this destination.
     Reject {
-        /// Reason for people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// The receiver can't be reached: no attempt is counted, and the message comes again after the pause.
+    /// The receiver cannot be reached. No attempt is counted, and the message is redelivered after the pause.
     Unavailable {
-        /// Pause before the next attempt.
+        /// Delay before the message is redelivered.
         after: Duration,
-        /// The message may have reached the receiver: its repetition is counted, see [`Delivery::repeats`].
+        /// True if the message may have reached the receiver. The redelivery then counts as a repeat; see
+        /// [`Delivery::repeats`].
         sent: bool,
-        /// The destination is held: it does not come again before an operator decides, whatever the pause.
+        /// True to put the destination on hold. The message is then not redelivered until an operator decides,
+        /// regardless of `after`.
         hold: bool,
-        /// Reason for people.
+        /// Human-readable reason.
         reason: String,
     },
 }
@@ -108,18 +110,20 @@ impl Answer {
     }
 }
 
-/// One sequence of an interface, for one destination.
+/// A message or skip marker delivered to one destination of an interface.
 ///
-/// Dropped without an answer, it stays unacknowledged until a later one is acknowledged or the grant begins again.
+/// A delivery that is dropped without an answer stays unacknowledged until a later delivery is acknowledged, or until a
+/// new grant delivers it again.
 pub struct Delivery {
     subscription: Arc<SubscriptionState>,
     shared: Arc<ConsumerShared>,
     received: Received,
-    /// The position that [`Delivery::answer_if_behind`] has found to be behind.
+    /// The receiver's stored position, if [`Delivery::answer_if_behind`] found a mismatch. The position is sent with
+    /// the resulting hold.
     behind_at: OnceLock<Position>,
 }
 
-/// Names a delivery that was answered with a hold, for [`Consumer::resume`](super::Consumer::resume).
+/// Identifies a delivery that was answered with a hold, for [`Consumer::resume`](super::Consumer::resume).
 #[derive(Clone)]
 pub struct Held {
     subscription: Arc<SubscriptionState>,
@@ -130,9 +134,9 @@ pub struct Held {
 /// Content of a delivery.
 #[derive(Clone, Copy)]
 pub enum Content<'a> {
-    /// A message.
+    /// A message with its payload and headers.
     Message(&'a DeliveredMessage),
-    /// A marker in place of a message that is not delivered.
+    /// A skip marker, which takes the place of a message that is not delivered.
     Skip(&'a SkipMarker),
 }
 
@@ -162,7 +166,8 @@ impl Delivery {
         self.subscription.to.destination_name()
     }
 
-    /// A name for this delivery that outlives its answer, where that is a hold.
+    /// Returns a handle that identifies this delivery after it has been answered with a hold, so that the hold can be
+    /// ended later.
     #[must_use]
     pub fn held(&self) -> Held {
         Held {
@@ -178,13 +183,14 @@ impl Delivery {
         self.received.wire.sequence
     }
 
-    /// Epoch of the grant: the token that a receiver fences with.
+    /// Epoch of the grant, which a receiver can use as a fencing token.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.received.grant.epoch
     }
 
-    /// Permanent identity of this delivery: a receiver that stores it with its own data can discard repeats.
+    /// Returns the permanent identity of this delivery. A receiver that stores the position with its own data can
+    /// discard repeats.
     #[must_use]
     pub fn position(&self) -> Position {
         let grant = &self.received.grant;
@@ -195,24 +201,27 @@ impl Delivery {
         }
     }
 
-    /// The last message before this delivery that was acknowledged for the destination; 0 if none is known.
+    /// Returns the sequence of the last message before this delivery that the destination acknowledged, or 0 if none is
+    /// known.
     #[must_use]
     pub fn last_acknowledged(&self) -> u64 {
         self.received.wire.last_acknowledged
     }
 
-    /// Returns true if the receiver's [store](SubscribeTo::position_store) has had the position of
-    /// [`Delivery::last_acknowledged`]. A receiver that finds no position has then lost it, and gives sequence 0 to
-    /// [`Delivery::answer_if_behind`].
+    /// Returns true if the position of [`Delivery::last_acknowledged`] was once written to the receiver's
+    /// [store](SubscribeTo::position_store). A receiver that then finds no stored position has lost data, and should
+    /// pass sequence 0 to [`Delivery::answer_if_behind`].
     #[must_use]
     pub fn expects_position(&self) -> bool {
         self.received.grant.expects_position
     }
 
-    /// For a receiver that stores the position of every message, and of no skip marker: if `stored` shows that it has lost
-    /// acknowledged messages, returns the answer to give in place of processing this one. The destination is then held,
-    /// and the cluster's status names what is missing. It also returns an answer if the lost commits have come back
-    /// before their copies, which the cluster then leaves out.
+    /// Checks whether the receiver has lost acknowledged messages. Use this only for a receiver that stores the
+    /// position of every message, but not of skip markers.
+    ///
+    /// If the `stored` position is behind, returns the answer to give instead of processing this delivery. The
+    /// destination is then held, and the cluster's status names the missing messages. An answer is also returned if the
+    /// receiver has recovered lost commits before their resent copies arrived, so that the cluster omits those copies.
     #[must_use]
     pub fn answer_if_behind(&self, stored: Position) -> Option<Answer> {
         let own = self.position();
@@ -234,28 +243,29 @@ impl Delivery {
         })
     }
 
-    /// Number of failed attempts so far.
+    /// Returns the number of failed attempts to deliver this message so far.
     #[must_use]
     pub fn attempts(&self) -> u32 {
         self.received.wire.attempts
     }
 
-    /// Not 0 if an earlier try may have reached the receiver: it was answered with [`Answer::Unavailable`] and `sent`,
-    /// or may have been in flight without an answer. It is a lower bound on the number of such tries.
+    /// Returns a lower bound on the number of earlier attempts that may have reached the receiver, or 0 if there were
+    /// none. An attempt counts if it was answered with [`Answer::Unavailable`] and `sent`, or may have been in flight
+    /// without an answer.
     #[must_use]
     pub fn repeats(&self) -> u32 {
         self.received.wire.repeats
     }
 
-    /// Returns true if the interface has the circuit breaker. The leader then spaces the tries during an outage, so the
-    /// pause of [`Answer::Unavailable`] need not grow. While the breaker is open, a retry counts no attempt, and a rejected
-    /// message comes again.
+    /// Returns true if the interface has the circuit breaker enabled. The leader then spaces out the attempts during an
+    /// outage, so the handler need not increase the pause of [`Answer::Unavailable`]. While the breaker is open, a
+    /// retry does not count as an attempt, and a rejected message is redelivered.
     #[must_use]
     pub fn has_breaker(&self) -> bool {
         self.received.grant.has_breaker
     }
 
-    /// The message, or the marker in its place.
+    /// Returns the message, or the skip marker that replaces it.
     #[must_use]
     pub fn content(&self) -> Content<'_> {
         match self
@@ -270,7 +280,8 @@ impl Delivery {
         }
     }
 
-    /// The message, with its origin, its key and what it redrives, corrects or sends once more; `None` for a skip marker.
+    /// Returns the whole message, including its origin, its key, and the sequence that it redrives, corrects or
+    /// resends; `None` for a skip marker.
     #[must_use]
     pub fn message(&self) -> Option<&DeliveredMessage> {
         match self.content() {
@@ -279,7 +290,7 @@ impl Delivery {
         }
     }
 
-    /// Reason why the message is not delivered; `None` for a message.
+    /// Returns why the message was skipped, or `None` if this delivery is not a skip marker.
     #[must_use]
     pub fn skip_reason(&self) -> Option<SkipReason> {
         match self.content() {
@@ -301,7 +312,8 @@ impl Delivery {
         self.message().map_or(&[], |message| &message.headers)
     }
 
-    /// Identity that the producer gave the message, also for a skipped one. A redrive at the tail or a resend has a new id.
+    /// Returns the id that the producer gave the message, even if the message was skipped. A redrive at the tail or a
+    /// resend has a new id.
     #[must_use]
     pub fn message_id(&self) -> Uuid {
         match self.content() {
@@ -310,53 +322,57 @@ impl Delivery {
         }
     }
 
-    /// Acknowledges this delivery and all before it. Acknowledgements are gathered for a moment and sent together.
+    /// Acknowledges this delivery and all earlier ones. Acknowledgments are batched briefly before they are sent.
     pub fn ack(self) {
         self.acknowledge(None, None);
     }
 
-    /// Like [`Delivery::ack`], and keeps the receiver's reply in this message's history: a `code` such as `AA`, cut after
-    /// 32 bytes, and a `text`, cut after 1,024. Viewers see both, so they must not contain patient data. A handler of
-    /// [`Subscription::run`](super::Subscription::run) calls this and returns [`Answer::Ack`].
+    /// Like [`Delivery::ack`], but also records the receiver's reply in the message's history: a `code` such as `AA`,
+    /// truncated to 32 bytes, and a `text`, truncated to 1,024. Viewers see both, so they must not contain patient
+    /// data. A handler of [`Subscription::run`](super::Subscription::run) can call this and then return
+    /// [`Answer::Ack`].
     ///
-    /// Each reply is stored, so give one only where the receiver said more than yes. It is not kept if the code is empty,
-    /// if the delivery is already acknowledged, or by nodes before version 0.3.
+    /// Every reply takes storage, so record one only if it says more than a plain acceptance. The reply is not recorded
+    /// if the code is empty, if the delivery is already acknowledged, or by nodes before version 0.3.
     pub fn ack_with(&self, code: &str, text: impl Into<String>) {
         self.acknowledge(note_of(code, text), None);
     }
 
-    /// Like [`Delivery::ack_with`] with the code of `reply`, and keeps the whole reply as [`Delivery::answer_with`] does.
+    /// Like [`Delivery::ack_with`] with the code of `reply`, but also stores the whole reply, as
+    /// [`Delivery::answer_with`] does.
     pub fn ack_with_reply(&self, text: impl Into<String>, reply: ReceiverReply) {
         let reply = bounded_reply(reply);
         self.acknowledge(note_of(&reply.code, text), Some(reply));
     }
 
-    /// Like [`Delivery::ack_with`] without a text, and with a `reply` that may have another code or none.
+    /// Like [`Delivery::ack_with`] with an empty text, but also stores `reply`, whose own code may differ from `code`
+    /// or be empty.
     pub fn ack_noting(&self, code: &str, reply: ReceiverReply) {
         self.acknowledge(note_of(code, ""), Some(bounded_reply(reply)));
     }
 
-    /// Answers with [`Answer::Retry`]. The delivery must be the first unacknowledged one; all deliveries after it are
-    /// void and come again.
+    /// Answers with [`Answer::Retry`]. This must be the first unacknowledged delivery. All later deliveries become
+    /// invalid and are redelivered.
     ///
     /// # Errors
-    /// See [`AnswerError`]; no answer was given then.
+    /// See [`AnswerError`]. On error, no answer is sent.
     pub fn retry(self, after: Duration, reason: impl Into<String>) -> Result<(), AnswerError> {
         self.answer(Answer::retry(after, reason))
     }
 
-    /// Answers with [`Answer::Reject`], under the same condition as [`Delivery::retry`].
+    /// Answers with [`Answer::Reject`]. As for [`Delivery::retry`], this must be the first unacknowledged delivery.
     ///
     /// # Errors
-    /// See [`AnswerError`]; no answer was given then.
+    /// See [`AnswerError`]. On error, no answer is sent.
     pub fn reject(self, reason: impl Into<String>) -> Result<(), AnswerError> {
         self.answer(Answer::reject(reason))
     }
 
-    /// Answers with [`Answer::Unavailable`], under the same condition as [`Delivery::retry`].
+    /// Answers with [`Answer::Unavailable`]. As for [`Delivery::retry`], this must be the first unacknowledged
+    /// delivery.
     ///
     /// # Errors
-    /// See [`AnswerError`]; no answer was given then.
+    /// See [`AnswerError`]. On error, no answer is sent.
     pub fn unavailable(
         self,
         after: Duration,
@@ -368,7 +384,7 @@ impl Delivery {
     /// Like [`Delivery::unavailable`], for a message that may have reached the receiver.
     ///
     /// # Errors
-    /// See [`AnswerError`]; no answer was given then.
+    /// See [`AnswerError`]. On error, no answer is sent.
     pub fn unavailable_sent(
         self,
         after: Duration,
@@ -379,22 +395,24 @@ impl Delivery {
 
     /// Returns true while this delivery may be started: the cluster answered a heartbeat that was sent in the last 3 s,
     /// and no other consumer holds the grant. [`Subscription::next`](super::Subscription::next) only returns such
-    /// deliveries; a handler that has to wait before it sends anything to the receiver, for a connection say, checks
+    /// deliveries, but a handler that waits before sending to the receiver, for example for a connection, should check
     /// again.
     #[must_use]
     pub fn may_begin(&self) -> bool {
         !self.subscription.is_revoked(self.epoch()) && self.shared.lease.may_begin()
     }
 
-    /// For a [relay](SubscribeTo::relay): like [`Delivery::may_begin`], but also false during an operator hold and once the
-    /// grant's epoch or stream is over. After true, the message is under way until the cluster has recorded its answer.
+    /// Marks this delivery as started by a [relay](SubscribeTo::relay), and returns true if the relay may send it. Like
+    /// [`Delivery::may_begin`], but also returns false during an operator hold, and once the grant's epoch or stream
+    /// has ended. After a result of true, the message counts as possibly sent until the cluster has recorded its
+    /// answer.
     #[must_use]
     pub fn try_begin(&self) -> bool {
         self.shared.lease.may_begin() && self.subscription.try_begin(&self.received)
     }
 
-    /// For a relay: makes this delivery a problem in the cluster's status until it is answered. The reason must not contain
-    /// patient data.
+    /// Reports that a relay's delivery is taking too long. The cluster's status shows a problem until the delivery is
+    /// answered. The reason must not contain patient data.
     pub fn report_delay(&self, reason: impl Into<String>) {
         let hint = self
             .subscription
@@ -402,7 +420,7 @@ impl Delivery {
         self.shared.answers(&self.subscription, hint);
     }
 
-    /// Waits until this delivery may be started. Never returns once it is revoked.
+    /// Waits until this delivery may be started. Never returns if the delivery has been revoked.
     pub async fn begin(&self) {
         let mut watch = self.shared.lease.watch();
         while !self.may_begin() {
@@ -410,11 +428,13 @@ impl Delivery {
         }
     }
 
-    /// Returns when work on this delivery must stop because another consumer may get the grant soon: 5 s after the last
-    /// answered heartbeat was sent, when the cluster says that the grant is over, or when
-    /// [`Consumer::close`](super::Consumer::close) has waited long enough. The handler then drops its work, and may
-    /// answer [`Answer::unavailable_sent`]: if this consumer still holds the grant, the delivery comes again.
-    /// [`Subscription::run`](super::Subscription::run) does all of this by itself.
+    /// Waits until work on this delivery must stop, because another consumer may soon get the grant. That happens 5 s
+    /// after the last answered heartbeat was sent, when the cluster ends the grant, or when
+    /// [`Consumer::close`](super::Consumer::close) times out.
+    ///
+    /// The handler must then abort its work, and may answer [`Answer::unavailable_sent`]. If this consumer still holds
+    /// the grant, the message is redelivered. [`Subscription::run`](super::Subscription::run) does all of this
+    /// automatically.
     pub async fn revoked(&self) {
         tokio::select! {
             biased;
@@ -423,7 +443,8 @@ impl Delivery {
         }
     }
 
-    /// Puts back a delivery that was begun and aborted: if the grant still holds, it is the next one again.
+    /// Requeues a delivery whose handler was aborted. If the grant is still valid, the delivery is the next to be
+    /// handled again.
     pub(super) fn put_back(self) {
         self.subscription.put_back(&self.received);
     }
@@ -432,20 +453,22 @@ impl Delivery {
         self.message().is_none()
     }
 
-    /// Gives an answer as a value. Only the first answer counts.
+    /// Sends the given [`Answer`]. Only the first answer to a delivery counts.
     ///
     /// # Errors
-    /// See [`AnswerError`]; no answer was given then.
+    /// See [`AnswerError`]. On error, no answer is sent.
     pub fn answer(&self, answer: Answer) -> Result<(), AnswerError> {
         self.give(answer, None)
     }
 
-    /// Like [`Delivery::answer`], for a consumer that forwards messages: it also says what the receiver replied, or that
-    /// it did not. The reply's body is cut after 16 KiB, and only readers get it. Leave this out for a plain acceptance.
-    /// Below feature level 5 the cluster ignores the reply.
+    /// Like [`Delivery::answer`], but also records the receiver's reply, or the fact that there was none, for a
+    /// consumer that forwards messages. Do not use this for a plain acceptance.
+    ///
+    /// The reply's body is truncated to 16 KiB, and is visible only with the role `reader`. Below feature level 5 the
+    /// cluster ignores the reply.
     ///
     /// # Errors
-    /// See [`AnswerError`]; no answer was given then.
+    /// See [`AnswerError`]. On error, no answer is sent.
     pub fn answer_with(&self, answer: Answer, reply: ReceiverReply) -> Result<(), AnswerError> {
         self.give(answer, Some(bounded_reply(reply)))
     }

@@ -1,18 +1,20 @@
-//! The last positions of idle destinations. Presenting them again shows a restored cluster what it has lost, and keeps it
-//! from sending that twice.
+//! Remembers the last position of each destination whose subscription ended as idle. When the consumer subscribes
+//! again, the position shows a restored cluster which deliveries it has forgotten, so that they are not sent twice.
 
 use super::Position;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Takes 8 bytes for a position and about 50 for an interface: just over 4 MiB for 25,000 interfaces with 16 destinations.
+/// A compact map from (interface, destination) to the last position. The map takes 8 bytes per position and about 50
+/// per interface: just over 4 MiB for 25,000 interfaces with 16 destinations each.
 #[derive(Default)]
 pub(super) struct IdlePositions {
     groups: Vec<Group>,
     interfaces: BTreeMap<Uuid, Box<[Entry]>>,
 }
 
-/// What many positions have in common.
+/// The parts that many positions share, stored only once: the destination name, the incarnation and the upper bits of
+/// the sequence.
 #[derive(PartialEq)]
 struct Group {
     destination: String,
@@ -21,6 +23,7 @@ struct Group {
     base: u64,
 }
 
+/// A position in 8 bytes: an index into `groups`, and the lower 32 bits of the sequence.
 #[derive(Clone, Copy)]
 struct Entry {
     group: u32,
@@ -44,7 +47,7 @@ impl IdlePositions {
         }
     }
 
-    /// Returns the position, unless its sequence is 0.
+    /// Returns the remembered position of a destination; `None` if there is none or its sequence is 0.
     pub(super) fn get(&self, destination: &str, interface_id: Uuid) -> Option<Position> {
         self.interfaces
             .get(&interface_id)?

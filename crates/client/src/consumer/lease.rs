@@ -1,4 +1,5 @@
-//! Limits the time in which a consumer may act on its grants, counted from the sending of the last answered heartbeat.
+//! The consumer's lease, which bounds how long a consumer may act on its grants. The time is counted from when the last
+//! answered heartbeat was sent.
 
 use ordo_wire::lease::{ABORT_WITHIN, BEGIN_WITHIN, BootClock, BootInstant};
 use std::convert::Infallible;
@@ -7,10 +8,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Pause between checks whether the machine was suspended: timers stand still meanwhile.
+/// Interval at which the consumer checks whether the machine was suspended. Polling is needed because timers do not
+/// advance during a suspension.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// One consumer's lease, for all its grants: they share the stream and its heartbeats.
+/// A consumer's lease. One lease covers all of the consumer's grants, because they share a stream and its heartbeats.
 pub(super) struct Lease {
     clock: BootClock,
     state: watch::Sender<LeaseState>,
@@ -20,7 +22,7 @@ pub(super) struct Lease {
 struct LeaseState {
     /// Time at which the last answered heartbeat was sent.
     heartbeat_sent: Option<BootInstant>,
-    /// The consumer is closing and no longer waits for anything.
+    /// True once a closing consumer has stopped waiting for deliveries in flight, which revokes them.
     over: bool,
 }
 
@@ -37,35 +39,36 @@ impl Lease {
         self.clock.now()
     }
 
-    /// Records that the heartbeat sent at `sent_at` was answered.
+    /// Renews the lease, because the heartbeat sent at `sent_at` was answered.
     pub(super) fn answered(&self, sent_at: BootInstant) {
         self.state
             .send_modify(|state| state.heartbeat_sent = state.heartbeat_sent.max(Some(sent_at)));
     }
 
-    /// Stops waiting for deliveries in hand.
+    /// Ends the lease permanently, which revokes all deliveries in flight.
     pub(super) fn end(&self) {
         self.state.send_modify(|state| state.over = true);
     }
 
-    /// Wakes all waiting tasks.
+    /// Wakes all tasks that are waiting on the lease, so that they check their conditions again.
     pub(super) fn wake_all(&self) {
         self.state.send_modify(|_| {});
     }
 
-    /// Subscribes to every change.
+    /// Returns a watcher that is woken by every change of the lease.
     pub(super) fn watch(&self) -> Watch {
         Watch(self.state.subscribe())
     }
 
-    /// Returns true if a delivery may be started now.
+    /// Returns true if a delivery may be started now, because the last answered heartbeat was sent less than
+    /// `BEGIN_WITHIN` ago.
     pub(super) fn may_begin(&self) -> bool {
         let heartbeat_sent = self.state.borrow().heartbeat_sent;
         heartbeat_sent.is_some_and(|at| self.clock.now() < at + BEGIN_WITHIN)
     }
 
-    /// Waits until no delivery may be in hand any more. Never returns if no heartbeat was answered yet: then there are
-    /// none.
+    /// Waits until the lease has expired or was ended, so that deliveries in flight must be aborted. The lease cannot
+    /// expire before the first heartbeat is answered, and no delivery can have started by then.
     pub(super) async fn ended(&self) {
         let mut watch = self.state.subscribe();
         loop {
@@ -87,20 +90,20 @@ impl Lease {
             };
             tokio::select! {
                 biased;
-                // The sender belongs to `self`, so it can't be gone.
+                // This cannot fail, because `self` owns the sender.
                 _ = watch.changed() => {}
                 () = timer => {}
             }
         }
     }
 
-    /// Wakes all waiting tasks after the machine was suspended.
+    /// Polls forever for suspensions of the machine, and after each one wakes all tasks that are waiting on the lease.
     pub(super) async fn notice_suspensions(&self) -> Infallible {
         let mut before = self.clock.suspended();
         loop {
             sleep(LOOK_EVERY).await;
             let suspended = self.clock.suspended();
-            // A smaller difference is within the precision of the clocks.
+            // Ignore smaller differences, which can result from the imprecision of the clocks.
             if suspended > before + LOOK_EVERY {
                 before = suspended;
                 tracing::info!(
@@ -112,17 +115,17 @@ impl Lease {
     }
 }
 
-/// Notices changes of a lease.
+/// Waits for changes of a consumer's lease.
 pub(super) struct Watch(watch::Receiver<LeaseState>);
 
 impl Watch {
-    /// Marks all changes until now as seen.
+    /// Marks all changes so far as seen, so that `changed` waits for a later one.
     pub(super) fn seen(&mut self) {
         self.0.mark_unchanged();
     }
 
     pub(super) async fn changed(&mut self) {
-        // The sender lives as long as the consumer's handles do, one of which waits here.
+        // This cannot fail, because the caller is one of the consumer's handles, which keep the sender alive.
         let _ = self.0.changed().await;
     }
 }

@@ -1,4 +1,5 @@
-//! Frames that the consumer's task has to send on a stream, and the answers that it waits for.
+//! Builds the frames that the consumer's task sends on its stream, and tracks the answers and heartbeats that await a
+//! response.
 
 use super::subscription_state::SubscriptionState;
 use bytes::Bytes;
@@ -10,18 +11,19 @@ use std::mem;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Bytes of receivers' whole replies at which a frame takes no further answers.
+/// Total size of receivers' reply bodies at which no further answers are added to a frame.
 const FRAME_REPLY_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 struct Heartbeat {
     number: u64,
-    /// Time of sending, by the clock of timers and by that of leases.
+    /// The time of sending, by tokio's clock. `sent_at` is the same moment by the lease's clock, which includes
+    /// suspensions.
     at: Instant,
     sent_at: BootInstant,
 }
 
-/// An answer on its way.
+/// An answer that was sent to the leader, and whose result has not arrived yet.
 #[derive(Clone, Copy)]
 pub(super) struct Answered {
     pub(super) subscription: u32,
@@ -29,6 +31,7 @@ pub(super) struct Answered {
     pub(super) sequence: u64,
 }
 
+/// The items that a consumer has yet to send on its current stream, and those that await the leader's response.
 pub(super) struct Outbox {
     clock: BootClock,
     consumer_id: Bytes,
@@ -37,17 +40,17 @@ pub(super) struct Outbox {
     unsubscribe: Vec<u32>,
     pub(super) yields: Vec<Offer>,
     pub(super) check_positions: bool,
-    /// The answer to the leader's queries.
+    /// Responses to the leader's position queries, in query order, to be sent with the next frame.
     pub(super) positions: Vec<StoredPosition>,
-    /// Subscriptions with answers to send.
+    /// Subscriptions that have answers to send, in the order in which they are added to frames.
     answering: VecDeque<Arc<SubscriptionState>>,
-    /// Time at which they stop waiting for more.
+    /// Deadline for sending the batched answers of the subscriptions in `answering`.
     answer_at: Option<Instant>,
-    /// Answers sent; results come in the same order.
+    /// Sent answers that await their results, which arrive in the same order.
     answered: VecDeque<Answered>,
-    /// Heartbeats not answered yet.
+    /// Sent heartbeats that await their responses, oldest first.
     heartbeats: VecDeque<Heartbeat>,
-    /// Number of the last heartbeat, counted over all streams.
+    /// Number of the last heartbeat sent. The numbering continues across streams.
     heartbeat: u64,
     heartbeat_due: bool,
     heartbeat_sent_at: Option<Instant>,
@@ -74,7 +77,8 @@ impl Outbox {
         }
     }
 
-    /// Starts over for a new stream: everything has to be subscribed again, and there is nothing to answer yet.
+    /// Resets the outbox for a new stream: queues all `subscriptions` and a heartbeat, and discards what was pending on
+    /// the old stream.
     pub(super) fn begin<'a>(
         &mut self,
         subscriptions: impl Iterator<Item = &'a Arc<SubscriptionState>>,
@@ -84,7 +88,7 @@ impl Outbox {
         self.yields.clear();
         self.positions.clear();
         for subscription in self.answering.drain(..) {
-            // Takes it off the list; without a grant it has no answers.
+            // Called only to clear the subscription's `listed` flag. Without a grant, it yields no answers.
             subscription.answers(&mut Vec::new());
         }
         self.answer_at = None;
@@ -104,14 +108,15 @@ impl Outbox {
         self.unsubscribe.push(number);
     }
 
-    /// Adds subscriptions with answers, to be sent at `at` at the latest.
+    /// Queues subscriptions that have answers, which must be sent by the time `at`.
     pub(super) fn answer(&mut self, subscriptions: Vec<Arc<SubscriptionState>>, at: Instant) {
         self.answering.extend(subscriptions);
         self.answer_at = Some(self.answer_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Prepares the last frames: all answers, then the end of every subscription. If a delivery is still in hand, its
-    /// grant is not returned: it ends for want of heartbeats, and by then nothing may be in hand.
+    /// Queues the final frames of a closing consumer: all answers, then an unsubscribe for every subscription. A
+    /// subscription with a delivery still in flight keeps its grant, which expires for lack of heartbeats only after
+    /// the delivery must have been aborted.
     pub(super) fn leave(&mut self, subscriptions: impl Iterator<Item = Arc<SubscriptionState>>) {
         self.subscribe.clear();
         for subscription in subscriptions {
@@ -137,7 +142,7 @@ impl Outbox {
         self.answer_at = None;
     }
 
-    /// Time of the last heartbeat; `None` if this stream has sent none.
+    /// Returns when the last heartbeat was sent; `None` if none was sent on this stream.
     pub(super) fn heartbeat_sent_at(&self) -> Option<Instant> {
         self.heartbeat_sent_at
     }
@@ -150,12 +155,13 @@ impl Outbox {
         self.heartbeat_due
     }
 
-    /// Returns true if every answer and heartbeat has its result.
+    /// Returns true if the leader has responded to every sent answer and heartbeat.
     pub(super) fn is_answered(&self) -> bool {
         self.answered.is_empty() && self.heartbeats.is_empty()
     }
 
-    /// Time at which the heartbeat now answered was sent; `None` for one of an earlier stream.
+    /// Handles the response to heartbeat `number`, and returns when that heartbeat was sent; `None` if it belongs to an
+    /// earlier stream.
     pub(super) fn heartbeat_answered(&mut self, number: u64) -> Option<BootInstant> {
         let mut answered = None;
         while let Some(under_way) = self.heartbeats.front().copied()
@@ -167,7 +173,8 @@ impl Outbox {
         answered
     }
 
-    /// Time of the oldest unanswered heartbeat or, if the next one can't be sent, of the last.
+    /// Returns since when the node has been unresponsive: the send time of the oldest unanswered heartbeat or, if the
+    /// next heartbeat is due but not yet sent, of the last one. `None` if neither applies.
     pub(super) fn silent_since(&self) -> Option<Instant> {
         let unsent = if self.heartbeat_due {
             self.heartbeat_sent_at
@@ -177,17 +184,17 @@ impl Outbox {
         self.heartbeats.front().map(|oldest| oldest.at).or(unsent)
     }
 
-    /// Takes the answer that the next result belongs to.
+    /// Removes and returns the oldest sent answer, to which the leader's next result belongs.
     pub(super) fn answered(&mut self) -> Option<Answered> {
         self.answered.pop_front()
     }
 
-    /// Time at which gathered answers are due; `None` if there are none, or they are due already.
+    /// Returns the deadline of the batched answers; `None` if there are none, or if the deadline has passed.
     pub(super) fn answer_at(&self, now: Instant) -> Option<Instant> {
         self.answer_at.filter(|at| *at > now)
     }
 
-    /// Returns true if there is something to send.
+    /// Returns true if the outbox has something to send now.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         self.heartbeat_due
             || !self.subscribe.is_empty()
@@ -198,7 +205,8 @@ impl Outbox {
             || (!self.answering.is_empty() && self.answer_at.is_none_or(|at| at <= now))
     }
 
-    /// Builds the next frame. Grants are returned only after the answers under them.
+    /// Builds the next frame. Unsubscribes are held back until all queued answers have gone out in earlier frames, so
+    /// that a grant is not returned before its answers.
     pub(super) fn next_frame(&mut self, now: Instant) -> DeliverRequest {
         let mut frame = DeliverRequest::default();
         if mem::take(&mut self.heartbeat_due) {

@@ -1,4 +1,4 @@
-//! A receiver's stored positions: read before a subscription, and whenever the leader asks.
+//! Reads the positions that a receiver has stored, before subscribing and whenever the leader queries them.
 
 use super::subscription_state::SubscriptionState;
 use super::{ConsumerShared, Position};
@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 const READ_WITHIN: Duration = Duration::from_secs(30);
-/// Reads of one store at once for new subscriptions, of which thousands can start together.
+/// Maximum number of concurrent reads of one store for new subscriptions, thousands of which can start at once.
 const READS_MAX: usize = 16;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ type Positions = BTreeMap<String, Position>;
 type Reading = BoxFuture<'static, Result<Positions, String>>;
 
 /// Reads the positions that a receiver stores with its own data, for
-/// [`SubscribeTo::position_store`](super::SubscribeTo::position_store). Clones are one store.
+/// [`SubscribeTo::position_store`](super::SubscribeTo::position_store). Clones refer to the same store.
 #[derive(Clone)]
 pub struct PositionStore(Arc<Store>);
 
@@ -36,9 +36,11 @@ struct Store {
 }
 
 impl PositionStore {
-    /// `read` gets a destination and up to 500 interfaces. It returns their committed positions by interface, and leaves out
-    /// those that have none. It must not use a cache or a replica, whose lag would look like a loss. If it fails or takes
-    /// more than 30 s, the error is logged and it is called again later.
+    /// Creates a store from a function that reads the receiver's positions.
+    ///
+    /// `read` gets a destination name and up to 500 interface names. The function must return the committed positions
+    /// by interface name, omitting interfaces that have none, and must not use a cache or a replica, whose lag would
+    /// look like data loss. If a read fails or takes more than 30 s, the error is logged and the read is retried later.
     #[must_use]
     pub fn new<F, E>(read: impl Fn(String, Vec<String>) -> F + Send + Sync + 'static) -> Self
     where
@@ -56,7 +58,8 @@ impl PositionStore {
         }))
     }
 
-    /// Returns `None` if the store cannot be read.
+    /// Reads the positions of `interfaces` for one destination. Logs the cause and returns `None` if the read fails,
+    /// panics or times out.
     async fn read(&self, destination: &str, interfaces: Vec<String>) -> Option<Positions> {
         let reading = async { (self.0.read)(destination.to_owned(), interfaces).await };
         let error = match timeout(READ_WITHIN, AssertUnwindSafe(reading).catch_unwind()).await {
@@ -77,7 +80,8 @@ impl PositionStore {
         None
     }
 
-    /// Reads a new subscription's position, and then passes the subscription to the consumer's task.
+    /// Reads a new subscription's position from this store, retrying with backoff, and then passes the subscription to
+    /// the consumer's task.
     pub(super) async fn subscribe(
         self,
         subscription: Arc<SubscriptionState>,
@@ -111,16 +115,17 @@ impl fmt::Debug for PositionStore {
     }
 }
 
-/// The queries that one read answers.
+/// The leader's position queries for one store and destination, which are answered with a single read.
 struct Batch {
     store: PositionStore,
     destination: String,
-    /// The index and the interface of each query.
+    /// For each query, its index in the leader's list and the interface name.
     queries: Vec<(usize, String)>,
 }
 
 impl Batch {
-    /// Returns the index and the answer of each query, or nothing if the store cannot be read.
+    /// Reads the store, and returns each query's index with its response. The result is empty if the store cannot be
+    /// read.
     async fn read(self) -> Vec<(usize, StoredPosition)> {
         let interfaces: Vec<_> = self.queries.iter().map(|query| query.1.clone()).collect();
         let Some(positions) = self.store.read(&self.destination, interfaces).await else {
@@ -140,7 +145,8 @@ fn known(position: Option<Position>) -> StoredPosition {
     }
 }
 
-/// Answers the leader's queries in their order: from the subscription's store, or else from what the consumer remembers.
+/// Answers the leader's position queries, in order. Each position comes from the subscription's store or, without a
+/// store, from the consumer's memory.
 pub(super) fn answer(
     queries: Vec<PositionQuery>,
     subscriptions: &BTreeMap<u32, Arc<SubscriptionState>>,

@@ -12,25 +12,29 @@ use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A subscription to one destination of all interfaces under a prefix. Dropping it passes the prefix to the next
-/// consumer. The subscriptions that were made from its offers then return their grants, each after its deliveries in hand.
-/// They end if another consumer owns the prefix 2 s later, and otherwise go on.
+/// A subscription to one destination of all interfaces under a prefix.
+///
+/// Dropping this handle passes the prefix to the next consumer. Each subscription that was made from an offer then
+/// returns its grant, once the deliveries in flight have finished. Those subscriptions end if another consumer owns the
+/// prefix 2 s later, and otherwise continue.
 #[derive(Debug)]
 pub struct PrefixSubscription(pub(super) Subscription);
 
-/// What a [`PrefixSubscription`] yields.
+/// An event of a [`PrefixSubscription`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PrefixEvent {
-    /// This consumer owns the prefix. A relay also learns what the destinations know about their receiver.
+    /// This consumer now owns the prefix. For a relay, the value says how the receiver replies, as recorded by the
+    /// destinations under the prefix.
     Owned(ReceiverHabits),
-    /// This consumer stands by for the one with this name.
+    /// The consumer with this name owns the prefix, and this consumer is on standby.
     StandingBy(String),
-    /// A destination has something to deliver.
+    /// A destination under the prefix has messages to deliver, and needs a subscription.
     Offer(Offer),
 }
 
-/// A destination that waits for the owner of its prefix. If this is dropped, it is offered again within 10 s.
+/// The leader's invitation to the owner of a prefix to subscribe to one destination under that prefix. If the offer is
+/// dropped, the leader repeats it within 10 s.
 pub struct Offer {
     wire: v1::Offer,
     prefix: Arc<SubscriptionState>,
@@ -38,8 +42,8 @@ pub struct Offer {
 }
 
 impl PrefixSubscription {
-    /// Returns the next event; `None` once the consumer is closed, or after an error. No interface is offered while an
-    /// earlier offer of it, or the subscription made from that, lasts. Cancel-safe.
+    /// Returns the next event; `None` once the consumer is closed, or after an error. An interface is not offered again
+    /// while an earlier offer for it, or the subscription made from that offer, still exists. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<PrefixEvent, ConsumeError>> {
         let notice = within_budget(self.0.next_notice()).await?;
         Some(notice.map(|notice| match notice {
@@ -53,7 +57,8 @@ impl PrefixSubscription {
         }))
     }
 
-    /// Accepts every offer, and handles each interface in order, different ones concurrently.
+    /// Accepts every offer, and runs `handler` on the resulting subscriptions: in order within an interface, and
+    /// concurrently across interfaces.
     pub(super) async fn run(
         mut self,
         handler: &impl AsyncFn(&Delivery) -> Answer,
@@ -68,7 +73,8 @@ impl PrefixSubscription {
                 Some(ended) = running.next() => match ended {
                     Err(ConsumeError::Ended(refusal))
                         if matches!(refusal.reason, Reason::UnknownInterface | Reason::UnknownDestination) => {}
-                    // The store has the position of a deleted interface. The other interfaces go on, and this one is offered again.
+                    // The stored position belongs to a deleted interface of the same name. The other interfaces
+                    // continue, and this one will be offered again.
                     Err(ConsumeError::Ended(refusal)) if refusal.reason == Reason::Position => {
                         tracing::warn!(text = refusal.text, "an interface waits until its stored position is corrected or deleted");
                     }
@@ -93,9 +99,10 @@ impl Offer {
         uuid_of(&self.wire.interface_id)
     }
 
-    /// Subscribes with the options of the prefix, and the [position](SubscribeTo::position) that the receiver has stored.
-    /// With `None`, that comes from the prefix's [store](SubscribeTo::position_store), or else from the consumer's memory.
-    /// The subscription ends without an error once it is [idle](SubscribeTo::idle_after).
+    /// Subscribes to the offered destination, with the prefix subscription's options and the
+    /// [position](SubscribeTo::position) that the receiver has stored. With `None`, the position comes from the
+    /// prefix's [store](SubscribeTo::position_store), or else from the consumer's memory. The subscription ends without
+    /// an error once it is [idle](SubscribeTo::idle_after).
     #[must_use = "dropping it gives the grant back"]
     pub fn accept(self, position: Option<Position>) -> Subscription {
         let remembered = self
@@ -116,8 +123,8 @@ impl Offer {
         subscription
     }
 
-    /// Leaves the destination to the owner of a shorter prefix, or to a subscription by name. It is offered again after the
-    /// next reconnect, if nobody holds it then.
+    /// Declines the offer, leaving the destination to the owner of a shorter prefix or to a subscription by name. The
+    /// destination is offered again after the next reconnect, if no consumer holds its grant by then.
     pub fn decline(self) {
         self.shared.wanted().yields.push(self.wire.clone());
         self.shared.arrived.notify_one();

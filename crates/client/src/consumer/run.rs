@@ -1,5 +1,5 @@
-//! The consumer's task: keeps a stream to the leader, and moves deliveries and answers between it and the
-//! subscriptions.
+//! The consumer's background task, which maintains a stream to the leader and passes deliveries and answers between
+//! that stream and the subscriptions.
 
 use super::outbox::Outbox;
 use super::subscription_state::prefix::Notice;
@@ -24,22 +24,23 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Code;
 
-/// Pause between heartbeats while no delivery may be started because none was answered: a newly elected leader may not
-/// answer the first ones.
+/// Heartbeat interval while the lease does not allow starting deliveries. The interval is short because a newly elected
+/// leader may not answer the first heartbeats.
 const HEARTBEAT_WITHOUT_LEASE: Duration = Duration::from_millis(200);
-/// Time after which a node that answers no heartbeat is given up at first: early enough to reach another one before
-/// deliveries in hand have to be aborted.
+/// Initial timeout after which the consumer abandons a node that answers no heartbeat. The value leaves time to reach
+/// another node before deliveries in flight must be aborted.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(4);
-/// Time that handlers may take to drop deliveries once these are revoked.
+/// Grace period for handlers to drop their deliveries after these are revoked.
 const LET_GO_WITHIN: Duration = Duration::from_secs(1);
-/// Time for which a consumer that closes without a stream looks for a leader to return its grants to.
+/// How long a consumer that closes while disconnected searches for a leader to which it can return its grants.
 const RETURN_WITHIN: Duration = Duration::from_secs(3);
-/// Time for which acknowledgements are gathered while more deliveries are queued.
+/// How long acknowledgments are batched while more deliveries are queued.
 const ACK_PAUSE: Duration = Duration::from_millis(2);
 
-/// Pause before a node is asked again for a subscription that it has ended for now.
+/// Delay before resubscribing after a node has ended a subscription for a transient reason.
 const ASK_PAUSE: Duration = Duration::from_secs(2);
-/// Pause before a message is delivered again whose refusal found the interface's dead letters at their cap.
+/// Delay before redelivering a message whose failure could not be recorded because the interface has reached its dead
+/// letter limit.
 const CAP_PAUSE: Duration = Duration::from_secs(60);
 const LIMIT_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
@@ -55,26 +56,32 @@ pub(super) struct ConsumerTask {
     shared: Arc<ConsumerShared>,
     close_max: Duration,
     subscriptions: BTreeMap<u32, Arc<SubscriptionState>>,
-    /// Dropped subscriptions of which a delivery is still in hand.
+    /// Dropped subscriptions that still have a delivery in flight.
     lingering: Vec<Arc<SubscriptionState>>,
-    /// Subscriptions that wait until an earlier one of this consumer to the same destination has nothing in hand.
+    /// New subscriptions that are held back while a dropped subscription of this consumer to the same destination still
+    /// has a delivery in flight.
     behind: Vec<Arc<SubscriptionState>>,
-    /// Subscriptions that the node has ended for now, by the time at which it is asked again.
+    /// Subscriptions that the node has ended for a transient reason, each with the time at which to resubscribe,
+    /// earliest first.
     postponed: VecDeque<(Instant, Arc<SubscriptionState>)>,
-    /// Subscriptions that held a grant when their stream ended, and whose state no later stream has reported.
+    /// The numbers of subscriptions that held a grant when their stream ended, and whose state no later stream has
+    /// reported yet.
     interrupted: BTreeSet<u32>,
-    /// Subscriptions of a dropped prefix that have not returned their grants yet.
+    /// The numbers of subscriptions that were made from the offers of a dropped prefix subscription, and have not
+    /// returned their grants yet.
     handing_over: BTreeSet<u32>,
-    /// While closing: the time at which the interrupted grants are left to end by themselves.
+    /// While closing, the deadline for returning the grants in `interrupted`. After the deadline they are left to
+    /// expire.
     return_by: Option<Instant>,
-    /// When a refusal for a limit was last logged. There can be thousands at once.
+    /// When a subscription's refusal with `NodeFull` was last logged. The log is rate-limited, because thousands can be
+    /// refused at once.
     limit_logged_at: Option<Instant>,
     outbox: Outbox,
     checkpoints: CheckpointObserver,
 }
 
 impl ConsumerShared {
-    /// Tells the task about a subscription's answers.
+    /// Queues a subscription's answers for the consumer's task as `hint` directs, and wakes the task if needed.
     pub(super) fn answers(&self, subscription: &Arc<SubscriptionState>, hint: FlushHint) {
         if hint == FlushHint::default() {
             return;
@@ -148,7 +155,7 @@ impl ConsumerTask {
                 if subscription.stream_ended() {
                     self.interrupted.insert(subscription.number);
                 }
-                // An `unsubscribe` may have been lost with the stream.
+                // Retry the handover on the next stream, because the `unsubscribe` may have been lost with this one.
                 if subscription.state().is_handing_over {
                     self.handing_over.insert(subscription.number);
                 }
@@ -162,11 +169,12 @@ impl ConsumerTask {
                 }
             }
         }
-        // Nobody keeps the grants of deliveries in hand alive any more.
+        // No more heartbeats will renew the grants, so revoke any deliveries still in flight.
         self.shared.lease.end();
     }
 
-    /// Returns the time until which a closing consumer still waits for a stream on which to return its grants.
+    /// Returns the deadline until which a closing consumer keeps trying to return its interrupted grants; `None` if
+    /// there are none or the deadline has passed.
     fn waits_to_return(&mut self, now: Instant) -> Option<Instant> {
         let by = *self
             .return_by
@@ -176,7 +184,8 @@ impl ConsumerTask {
             .then_some(by)
     }
 
-    /// Waits for a subscription; returns false once the consumer is closing and has no grant to return.
+    /// Waits until the consumer needs a stream, because it has a subscription. Returns false if the consumer is closing
+    /// and has no grant left to return.
     async fn subscribed(&mut self) -> bool {
         loop {
             if self.shared.is_closing() {
@@ -190,7 +199,7 @@ impl ConsumerTask {
         }
     }
 
-    /// Opens a stream; its first frame contains the first subscriptions.
+    /// Opens a delivery stream to `address`. The first frame carries a heartbeat and the first batch of subscriptions.
     async fn connect(&mut self, address: &str) -> Result<Connection, Refusal> {
         self.postponed.clear();
         self.outbox.begin(self.subscriptions.values());
@@ -210,12 +219,13 @@ impl ConsumerTask {
         .await
     }
 
-    /// Moves deliveries and answers until the consumer is closed; an error is the reason why the stream ended before.
+    /// Exchanges deliveries, answers and heartbeats on the stream until the consumer is closed. If the stream ends
+    /// first, returns the reason as an error.
     async fn exchange_frames(&mut self, mut connection: Connection) -> Result<(), Refusal> {
-        // While closing: the time at which deliveries in hand are revoked, and the time by which handlers must have
-        // dropped them.
+        // Set once closing starts: the time at which deliveries in flight are revoked, and the time by which handlers
+        // must have dropped them.
         let mut close_by: Option<(Instant, Instant)> = None;
-        // Stores are read in a task of their own, which ends with this stream.
+        // Position queries are answered in separate tasks, which are aborted when this stream ends.
         let mut queries: JoinSet<Vec<v1::StoredPosition>> = JoinSet::new();
         loop {
             let now = Instant::now();
@@ -289,15 +299,17 @@ impl ConsumerTask {
         self.outbox.heartbeat_sent_at().map_or(now, |at| at + pause)
     }
 
-    /// Takes over the requests of the consumer's handles.
+    /// Takes and processes the pending requests from the consumer's handles.
     fn take_wanted(&mut self, now: Instant) {
         let wanted = mem::take(&mut *self.shared.wanted());
         for number in wanted.unsubscribe {
-            // `Consumer::run` drops its subscriptions when the consumer closes; `leave` returns these grants.
+            // `Consumer::run` drops its subscriptions when the consumer closes. Keep those with interrupted grants, so
+            // that `leave` can return the grants on a new stream.
             if self.shared.is_closing() && self.interrupted.contains(&number) {
                 continue;
             }
-            // Returning the grant would tell the leader that the message has not been sent.
+            // Defer while a relay's message may have reached the receiver. Returning the grant now would tell the
+            // leader that the message was not sent.
             if self
                 .subscriptions
                 .get(&number)
@@ -308,7 +320,7 @@ impl ConsumerTask {
             }
             self.interrupted.remove(&number);
             self.shared.numbers().used.remove(&number);
-            // The cluster may have ended it already.
+            // The subscription is absent if the cluster has already ended it.
             if let Some(dropped) = self.subscriptions.remove(&number) {
                 self.outbox.unsubscribe(number);
                 if dropped.to.is_prefix && !self.shared.is_closing() {
@@ -328,10 +340,11 @@ impl ConsumerTask {
             .retain(|other| other.lingers() && self.subscriptions.contains_key(&other.number));
         let mut asked = mem::take(&mut self.behind);
         asked.extend(wanted.subscribe);
-        // It may have been dropped before it was ever asked for.
+        // Skip subscriptions that were dropped before they were sent to the leader.
         asked.retain(|subscription| !subscription.state().dropped);
         for subscription in asked {
-            // Both have the same consumer's name, so the second would be handed what the first still has in hand.
+            // Hold back a subscription while a dropped one to the same destination has a delivery in flight. The leader
+            // sees the same consumer in both, and would deliver that message again.
             if self
                 .lingering
                 .iter()
@@ -356,8 +369,9 @@ impl ConsumerTask {
         }
     }
 
-    /// Stops the subscriptions that were made from the offers of a dropped prefix. A suspended destination never becomes
-    /// idle, so its grant would otherwise not reach the next owner.
+    /// Starts returning the grants of the subscriptions that were made from the offers of the dropped prefix
+    /// subscription `prefix`. Waiting for them to become idle is not enough, because a suspended destination never
+    /// does, and its grant would not reach the prefix's next owner.
     fn begin_hand_over(&mut self, prefix: u32) {
         for (number, subscription) in &self.subscriptions {
             let mut state = subscription.state();
@@ -368,7 +382,7 @@ impl ConsumerTask {
         }
     }
 
-    /// Returns the grants of stopped subscriptions as their deliveries end.
+    /// Returns the grant of each subscription in `handing_over` once its deliveries have finished and been answered.
     fn hand_over(&mut self) {
         self.handing_over.retain(|number| {
             let Some(subscription) = self.subscriptions.get(number) else {
@@ -383,7 +397,7 @@ impl ConsumerTask {
         });
     }
 
-    /// Asks for what the node ended some time ago.
+    /// Resubscribes the postponed subscriptions whose delay has passed.
     fn ask_again(&mut self, now: Instant) {
         while let Some((_, subscription)) = self.postponed.pop_front_if(|(at, _)| *at <= now) {
             if self.subscriptions.contains_key(&subscription.number) {
@@ -453,7 +467,8 @@ impl ConsumerTask {
                 "a subscription was refused for a limit; retrying"
             );
         }
-        // This comes before the end wakes the handler, which may accept the next offer at once.
+        // Save the position before the end of the subscription wakes the handler, which may accept the next offer at
+        // once.
         if matches!(&state.state, Some(State::Ended(ended)) if ended.reason() == Reason::Unspecified)
         {
             self.shared.remember(subscription);
@@ -465,11 +480,12 @@ impl ConsumerTask {
             }
             Some(State::Granted(granted)) => {
                 subscription.granted(&granted);
-                // Replaces a position from before a restore, which the cluster has now seen.
+                // Overwrite any remembered position from before a restore, because the cluster has now seen it.
                 self.shared.remember(subscription);
                 self.checkpoints.tell(&subscription.to, granted.checkpoint);
             }
-            // By a later one of this very consumer: they would take the grant from each other for ever.
+            // A later subscription of this same consumer replaced this one. Do not resubscribe, or the two would take
+            // the grant from each other forever.
             Some(State::Ended(ended))
                 if ended.reason() == Reason::Replaced && self.has_later(subscription) =>
             {
@@ -490,7 +506,7 @@ impl ConsumerTask {
         }
     }
 
-    /// Returns true if this consumer has subscribed to the same destination again since.
+    /// Returns true if this consumer has a newer subscription to the same destination as `earlier`.
     fn has_later(&self, earlier: &SubscriptionState) -> bool {
         let mut all = self.subscriptions.values();
         all.any(|other| {
@@ -498,8 +514,9 @@ impl ConsumerTask {
         })
     }
 
-    /// Handles the result of an answer. If it was not recorded, the subscription's state is in doubt: a new stream
-    /// resumes it after the last handled delivery.
+    /// Handles the leader's result for the oldest sent answer. An unexpected refusal leaves the subscription's state
+    /// uncertain, so it is returned as an error that ends the stream. The next stream resumes after the last handled
+    /// delivery.
     fn on_result(&mut self, result: &AnswerResult) -> Result<(), Refusal> {
         let Some(answered) = self.outbox.answered() else {
             return Err(Refusal::local(
@@ -538,7 +555,7 @@ impl ConsumerTask {
         let refusal =
             Refusal::of_item(result.reason, format!("answer refused: {}", result.text), 0);
         if reason == Reason::PermissionDenied {
-            // Roles are per interface, so the other subscriptions go on.
+            // Roles are granted per interface, so only this subscription fails.
             subscription.failed(&refusal);
             self.subscriptions.remove(&answered.subscription);
             self.outbox.unsubscribe(answered.subscription);
@@ -547,7 +564,8 @@ impl ConsumerTask {
         Err(refusal)
     }
 
-    /// Sends the last answers, then returns the grants, and waits for the results until `by`.
+    /// Sends the last answers, returns the grants, and waits for the leader's results until `by`, but at least for a
+    /// second.
     async fn leave(&mut self, mut connection: Connection, by: Instant) {
         let by = by.max(Instant::now() + Duration::from_secs(1));
         self.outbox
@@ -559,7 +577,7 @@ impl ConsumerTask {
                 };
                 permit.send(self.outbox.next_frame(by));
             }
-            // The answer to this heartbeat shows that the node has read everything before it.
+            // The response to this heartbeat proves that the node has read all earlier frames.
             self.outbox.heartbeat();
             let Ok(permit) = connection.outgoing.reserve().await else {
                 return;

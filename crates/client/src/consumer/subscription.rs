@@ -1,4 +1,4 @@
-//! A subscription to one (interface, destination), as its handler sees it.
+//! The application's handle to a subscription, which yields the deliveries of one destination of an interface.
 
 use super::lease::Watch;
 use super::subscription_state::SubscriptionState;
@@ -13,34 +13,37 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Shortest pause before a skip marker is handled again: the cluster can't be asked to send it again.
+/// Minimum pause before a skip marker is passed to the handler again. The retry is local, because the cluster cannot be
+/// asked to redeliver a skip marker.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// A subscription. Dropping it returns its grant, once no delivery of it is in hand.
+/// A subscription to one destination of an interface. Dropping it returns the grant as soon as no delivery is in
+/// flight.
 pub struct Subscription {
     pub(super) inner: Arc<SubscriptionState>,
     pub(super) shared: Arc<ConsumerShared>,
-    /// The offer from which it was made, which keeps the next one back until it has ended.
+    /// The offer from which this subscription was made, if any. Holding the offer suppresses further offers for the
+    /// interface until the subscription ends.
     pub(super) offer: Option<Box<Offer>>,
     lease: Watch,
     closing: watch::Receiver<bool>,
-    /// The reason of its end was returned.
+    /// True once the end of the subscription has been returned to the caller.
     end_reported: bool,
 }
 
-/// What the subscription of a [relay](super::SubscribeTo::relay) yields.
+/// An event of a [relay's](super::SubscribeTo::relay) subscription.
 #[derive(Debug)]
 pub enum RelayEvent {
-    /// The next message or skip marker, or the one in hand under a later grant.
+    /// The next message or skip marker, or the one already in flight, delivered again under a later grant.
     Delivery(Box<Delivery>),
-    /// The grant or the destination has changed. This comes before any delivery that follows the change.
+    /// The state of the grant or the destination has changed. This event precedes any delivery that follows the change.
     Changed(Standing),
 }
 
-/// Event to wait for before the next delivery.
+/// The condition that a subscription waits for before returning the next delivery.
 enum Wait {
     Delivery,
-    /// A delivery is there, but the cluster has been silent for too long to start it.
+    /// A delivery is queued, but cannot start until a heartbeat response renews the lease.
     Lease,
 }
 
@@ -58,23 +61,25 @@ impl Subscription {
         }
     }
 
-    /// Returns the next delivery, in sequence order, without waiting for the answers to earlier ones; an
-    /// acknowledgement covers all deliveries before it. `None` once the consumer is closed, after an error, or when a
+    /// Returns the next delivery in sequence order, without waiting for earlier ones to be answered. An acknowledgment
+    /// covers all earlier deliveries. Returns `None` once the consumer is closed, after an error, or when a
     /// subscription that was made from an [`Offer`] is no longer needed.
     ///
-    /// Cancel-safe: no delivery is lost if the future is dropped. Like tokio's own, it may be pending although there is
-    /// something, where its task has worked for long without letting others run.
+    /// Cancel-safe: no delivery is lost if the future is dropped. Like tokio's own futures, this one takes part in
+    /// cooperative scheduling, and may be pending although a delivery is ready if the task has used up its budget.
     pub async fn next(&mut self) -> Option<Result<Delivery, ConsumeError>> {
         within_budget(self.received(|delivery| delivery, |_| None)).await
     }
 
-    /// Like [`Subscription::next`], for a relay.
+    /// Like [`Subscription::next`], but for a relay, which also needs to learn of changes to its grant and destination.
     pub async fn next_event(&mut self) -> Option<Result<RelayEvent, ConsumeError>> {
         let delivered = |delivery| RelayEvent::Delivery(Box::new(delivery));
         within_budget(self.received(delivered, |standing| Some(RelayEvent::Changed(standing))))
             .await
     }
 
+    /// Waits for the next delivery or change of a relay's standing, and converts it with `delivered` or `changed`. A
+    /// change that `changed` maps to `None` is skipped.
     async fn received<T>(
         &mut self,
         delivered: fn(Delivery) -> T,
@@ -95,7 +100,7 @@ impl Subscription {
                 if let Some(event) = state.take_standing().and_then(changed) {
                     return Some(Ok(event));
                 }
-                // Asked only where it matters: the lease reads several clocks.
+                // Check the lease only if a delivery is queued, because the check reads several clocks.
                 if state.has_next() && !self.shared.lease.may_begin() {
                     Wait::Lease
                 } else if let Some(received) = SubscriptionState::take_next(&mut state) {
@@ -113,7 +118,7 @@ impl Subscription {
         }
     }
 
-    /// Like [`Subscription::next`], for a prefix.
+    /// Like [`Subscription::next`], but returns the next ownership change or offer of a prefix subscription.
     pub(super) async fn next_notice(&mut self) -> Option<Result<Notice, ConsumeError>> {
         while !self.shared.is_closing() {
             {
@@ -130,14 +135,15 @@ impl Subscription {
         None
     }
 
-    /// Passes each delivery to `handler`, in order, and sends its answers. If a delivery is revoked (see
-    /// [`Delivery::revoked`]), its handler is dropped in the middle of its work, and called again if this consumer
-    /// still holds the grant. A skip marker that is not acknowledged is passed again after the pause; one that is
-    /// rejected counts as acknowledged. Returns when the consumer is closed.
+    /// Passes each delivery to `handler`, in order, and sends the answers. Returns when the consumer is closed.
     ///
-    /// In a task of its own (`tokio::spawn`) the handler must return a boxed future,
-    /// `|delivery: &Delivery| -> BoxFuture<'_, Answer> { Box::pin(async move { .. }) }`: the compiler can't see that an
-    /// `async` closure's future is `Send`.
+    /// If a delivery is revoked (see [`Delivery::revoked`]), the handler's future is dropped mid-work, and the handler
+    /// is called again if this consumer still holds the grant. A skip marker that is answered with a retry or as
+    /// unavailable is passed again after the pause, and a rejected one counts as acknowledged.
+    ///
+    /// To run this in its own task (`tokio::spawn`), the handler must return a boxed future, `|delivery: &Delivery| ->
+    /// BoxFuture<'_, Answer> { Box::pin(async move { .. })
+    /// }`, because the compiler cannot prove that an `async` closure's future is `Send`.
     ///
     /// # Errors
     /// The cluster ended the subscription.
@@ -169,7 +175,7 @@ impl Subscription {
                     }
                     _ => {
                         if let Err(error) = delivery.answer(answer) {
-                            // The delivery comes again, under the next grant.
+                            // The message will be redelivered under the next grant.
                             tracing::debug!(?delivery, %error, "the answer was not sent");
                         }
                         break;
@@ -204,10 +210,12 @@ impl Subscription {
         }
     }
 
-    /// Waits for the event. Boxed, so that a handler can run in a task of its own: otherwise the compiler does not see
-    /// that the future is `Send` for every lifetime. It happens only while there is nothing to do.
+    /// Waits until the condition may have changed. The future is boxed so that a handler can be spawned: otherwise the
+    /// compiler cannot prove that the future is `Send` for every lifetime. The allocation happens only when the
+    /// subscription has nothing to do.
     fn wait(&mut self, wait: Wait) -> BoxFuture<'_, ()> {
-        // The senders live in `shared`, so neither wait can end for want of one. Closing changes the lease, too.
+        // Neither wait can fail, because `shared` owns the senders. Closing the consumer also wakes those who wait on
+        // the lease.
         match wait {
             Wait::Lease => Box::pin(self.lease.changed()),
             Wait::Delivery => Box::pin(async {

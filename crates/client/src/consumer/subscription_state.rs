@@ -1,5 +1,5 @@
-//! State of one subscription, shared between its handler and the consumer's task. No input or output: only the effects
-//! of a grant, a delivery, an answer or the end of a stream.
+//! The state of one subscription, shared between its handler and the consumer's task. This module does no I/O, and only
+//! applies the effects of grants, deliveries, answers and the end of a stream.
 
 pub(super) mod prefix;
 mod relay;
@@ -22,9 +22,10 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-/// Number of sequences from which on an acknowledgement no longer waits for more.
+/// Number of handled but unacknowledged sequences at which an acknowledgment is sent at once instead of being batched.
 const ACK_MAX: u64 = 256;
-/// Most acknowledgements with a reply that one subscription adds to a frame. Each KiB of a whole reply counts as one.
+/// Maximum number of acknowledgments with a receiver's reply that one subscription adds to a frame at a time. Each KiB
+/// of a reply's body counts as one more.
 const FRAME_REPLIES_MAX: usize = 256;
 
 pub(super) struct SubscriptionState {
@@ -33,11 +34,12 @@ pub(super) struct SubscriptionState {
     state: Mutex<SubscriptionInner>,
     /// Notifies the task that waits for the next delivery.
     pub(super) changed: Notify,
-    /// Highest epoch that is over or another consumer's: deliveries in hand up to it must be dropped.
+    /// The highest epoch whose grant has ended or passed to another consumer. Deliveries in flight under this or a
+    /// lower epoch must be aborted.
     revoked: watch::Sender<u64>,
 }
 
-/// The grant under which deliveries arrive.
+/// A consumer's exclusive right to a destination in one epoch, under which deliveries arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Grant {
     pub(super) epoch: u64,
@@ -47,11 +49,11 @@ pub(super) struct Grant {
     pub(super) expects_position: bool,
 }
 
-/// A delivery, with everything needed to answer it.
+/// A delivery received from the leader, with the context needed to answer it.
 #[derive(Clone)]
 pub(super) struct Received {
     pub(super) grant: Grant,
-    /// The previous sequence under this grant: of the delivery before, or the checkpoint.
+    /// The sequence of the previous delivery under this grant, or the grant's checkpoint for the first delivery.
     pub(super) previous: u64,
     pub(super) wire: v1::Delivery,
 }
@@ -59,66 +61,74 @@ pub(super) struct Received {
 pub(super) struct SubscriptionInner {
     pub(super) grant_state: GrantState,
     grant: Option<Grant>,
-    /// Epoch of the last grant: a delivery may be in hand under it while there is no stream.
+    /// Epoch of the most recent grant, kept after the stream ends, because a delivery may still be in flight under that
+    /// epoch.
     epoch: u64,
-    /// An answer was given that voids everything after it: nothing more arrives under this epoch.
+    /// True after an answer other than an acknowledgment, which invalidates all later deliveries of this epoch. Any
+    /// that still arrive are ignored.
     void: bool,
     queue: VecDeque<Received>,
-    /// The last delivery that the receiver has handled, in this process or (as given on subscribe) before.
+    /// The position of the last delivery that the receiver has handled, either in this process or earlier, as passed
+    /// when subscribing.
     pub(super) handled: Option<Position>,
-    /// The position from before a restore, until a delivery is handled after it. The restore may be repeated, and only
-    /// this says what the receiver has then.
+    /// The receiver's position from before a restore, kept until a delivery is handled in the new incarnation. The
+    /// restore may be repeated, and only this position then tells the cluster which messages the receiver has.
     pub(super) earlier: Option<Position>,
-    /// Under this grant: the last sequence received, and the last one acknowledged. Both begin at the checkpoint.
+    /// The last sequence received under this grant. `acked` is the last one for which an acknowledgment was sent. Both
+    /// start at the grant's checkpoint.
     received: u64,
     acked: u64,
-    /// The receiver's replies to handled deliveries that the node has not confirmed, by ascending sequence. The credits bound them.
+    /// Receivers' replies to handled deliveries that the node has not confirmed yet, as (sequence, note, whole reply)
+    /// in ascending order. The subscription's credits bound their number.
     replies: VecDeque<(u64, AnswerAck, Option<ReceiverReply>)>,
-    /// An answer other than an acknowledgement, waiting to be sent.
+    /// An answer other than an acknowledgment that is waiting to be sent: the sequence, the answer, and the receiver's
+    /// reply.
     answer: Option<(u64, Kind, Option<ReceiverReply>)>,
-    /// Deliveries being handled.
+    /// Number of deliveries that were passed to the handler and have not been dropped yet.
     pub(super) in_hand: usize,
-    /// The subscription was dropped: its grant is returned once nothing is in hand.
+    /// True if the `Subscription` handle was dropped. The grant is returned once no delivery is in flight.
     pub(super) dropped: bool,
-    /// The number of the subscription to the prefix whose offer this subscription accepted.
+    /// If this subscription was made from an offer, the number of the prefix subscription that got the offer.
     pub(super) offered_by: Option<u32>,
-    /// That prefix was dropped, and the grant is yet to be returned for the next owner.
+    /// True if the prefix subscription whose offer created this subscription was dropped, and the grant must still be
+    /// returned for the prefix's next owner.
     pub(super) is_handing_over: bool,
-    /// It is on the list of subscriptions with answers to send.
+    /// True if this subscription is already queued for the consumer's task to send its answers.
     listed: bool,
-    /// Error that is still to be returned, once.
+    /// The error that ended the subscription, until it has been returned to the handler.
     ended: Option<ConsumeError>,
     relay: Option<Box<Relay>>,
     pub(super) prefix: Option<Box<Prefix>>,
 }
 
-/// Urgency of a subscription's answers.
+/// Tells the consumer's task whether, and how urgently, a subscription's answers must be sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct FlushHint {
-    /// It has answers, and is not yet on the list of such subscriptions.
+    /// True if the subscription has answers, and must be added to the queue of subscriptions to flush.
     pub(super) list: bool,
-    /// The answers must not wait until there are more of them.
+    /// True if the answers must be sent at once instead of being batched.
     pub(super) urgent: bool,
 }
 
-/// Consequence of a node's ending a subscription.
+/// The action that the consumer's task takes after a node has ended a subscription.
 pub(super) enum Ended {
-    /// Subscribe again at once, without a position.
+    /// Resubscribe at once, without the position that the node has refused.
     AskAgain,
     /// Subscribe again after a pause.
     AskLater,
-    /// The handler learns of the end, and of the error if there is one.
+    /// Remove the subscription permanently. The handler is told of the end, with the error if there is one.
     ForGood,
 }
 
-/// Where a message stands that was answered under an earlier grant.
+/// The status of a message that was answered with a hold under an earlier grant, which decides whether this consumer
+/// may resume it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stands {
-    /// It is the next of this consumer's grant.
+    /// This consumer holds a later grant, and the message is the next one to be delivered.
     Next,
-    /// The grant that follows its answer is not known yet.
+    /// The grant that follows the hold is not known yet.
     Unknown,
-    /// It is done, or another consumer's.
+    /// The message is done or no longer this consumer's to deliver, so there is nothing to resume.
     Gone,
 }
 
@@ -158,7 +168,7 @@ impl SubscriptionState {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Builds the request for the grant, with the position.
+    /// Builds the `Subscribe` request that asks for the grant, including the receiver's current position.
     pub(super) fn subscribe(&self, consumer_id: &Bytes, name: &str) -> Subscribe {
         let state = self.state();
         Subscribe {
@@ -185,7 +195,7 @@ impl SubscriptionState {
         }
     }
 
-    /// Forgets the replies that the node has stored.
+    /// Discards the receiver's replies up to `checkpoint`, which the node has now stored.
     pub(super) fn confirmed(&self, checkpoint: u64) {
         let replies = &mut self.state().replies;
         while replies
@@ -204,7 +214,8 @@ impl SubscriptionState {
         state.grant_state = GrantState::Waiting { holder };
     }
 
-    /// Records a grant, or a higher epoch of it: everything received under a lower one is void.
+    /// Records a new grant or a higher epoch of the current one, and discards the deliveries queued under a lower
+    /// epoch.
     pub(super) fn granted(&self, granted: &SubscriptionGranted) {
         let mut state = self.state();
         let grant = Grant {
@@ -219,7 +230,8 @@ impl SubscriptionState {
         }
         let is_renewal = state.grant.is_none() && grant.epoch == state.epoch + 1;
         let same = state.handled.filter(|handled| grant.covers(handled));
-        // After a restore, what is in hand comes again under another position, or is lost.
+        // If the incarnation or interface changed, as after a restore, abort the deliveries in flight. They are either
+        // redelivered under another position or lost.
         if same.is_none() && state.epoch < grant.epoch {
             self.revoke(&mut state);
         }
@@ -248,7 +260,8 @@ impl SubscriptionState {
         };
     }
 
-    /// Queues the deliveries of an epoch; returns how urgently those already handled must be acknowledged again.
+    /// Queues the deliveries that arrived under `epoch`. Deliveries that were already handled are not queued but
+    /// acknowledged again, and the returned hint says how urgently.
     pub(super) fn received(&self, epoch: u64, deliveries: Vec<v1::Delivery>) -> FlushHint {
         let mut state = self.state();
         let Some(grant) = state
@@ -264,7 +277,8 @@ impl SubscriptionState {
                 continue;
             }
             let previous = std::mem::replace(&mut state.received, wire.sequence);
-            // Deliveries up to it were handled under an earlier grant, and their acknowledgement did not arrive.
+            // Do not queue deliveries up to `handled`. They were handled under an earlier grant, but their
+            // acknowledgment was lost.
             if wire.sequence > handled {
                 state.queue.push_back(Received {
                     grant,
@@ -281,7 +295,7 @@ impl SubscriptionState {
         hint
     }
 
-    /// Takes the next delivery to handle.
+    /// Takes the next delivery to handle, and counts it as in flight.
     pub(super) fn take_next(state: &mut SubscriptionInner) -> Option<Received> {
         if !state.has_next() {
             return None;
@@ -291,7 +305,7 @@ impl SubscriptionState {
         Some(next)
     }
 
-    /// Marks `through` and everything before it as handled. `note` and `reply` are about `through` alone.
+    /// Marks all sequences up to and including `through` as handled. `note` and `reply` apply only to `through`.
     pub(super) fn ack(
         &self,
         grant: Grant,
@@ -300,21 +314,23 @@ impl SubscriptionState {
         reply: Option<ReceiverReply>,
     ) -> FlushHint {
         let mut state = self.state();
-        // This counts for an epoch that is over, too: the receiver has the message, so it is acknowledged under the
-        // next.
+        // An acknowledgment counts even if its epoch has ended. The receiver has the message, so the acknowledgment is
+        // sent under the next epoch.
         let handled = state
             .handled
             .filter(|handled| grant.covers(handled) && handled.sequence < through);
         if handled.is_some() {
             state.handled = Some(grant.position(through));
             state.earlier = None;
-            // A position would not count a relay's copy.
+            // A relay's acknowledgment is always queued as a reply, which keeps the position before this message until
+            // the acknowledgment is recorded. If the position acknowledged the message instead, the cluster would not
+            // count the relay's send.
             if note.is_some() || reply.is_some() || self.to.is_relay {
                 state
                     .replies
                     .push_back((through, note.unwrap_or_default(), reply));
             }
-            // The next grant may have delivered it again meanwhile.
+            // Drop queued copies, because a later grant may have redelivered these sequences in the meantime.
             while state
                 .queue
                 .pop_front_if(|next| next.wire.sequence <= through)
@@ -324,7 +340,8 @@ impl SubscriptionState {
         state.list_answers()
     }
 
-    /// Answers `sequence` with something other than an acknowledgement.
+    /// Queues an answer other than an acknowledgment for `sequence`, and discards all later deliveries. Fails if
+    /// `grant` has ended, or if the preceding delivery, `previous`, has not been handled.
     pub(super) fn answer(
         &self,
         grant: Grant,
@@ -348,7 +365,8 @@ impl SubscriptionState {
         Ok(state.give(sequence, kind, reply))
     }
 
-    /// Answers `sequence` once more, since the cluster can't record its refusal yet: it comes again after the pause.
+    /// Answers `sequence` again, as unavailable, because the cluster cannot record the message's failure yet. The
+    /// message is redelivered after the pause `after`.
     pub(super) fn postpone(&self, sequence: u64, after: Duration, reason: String) -> FlushHint {
         let mut state = self.state();
         let postponed = AnswerUnavailable {
@@ -359,11 +377,11 @@ impl SubscriptionState {
         state.give(sequence, Kind::Unavailable(postponed), None)
     }
 
-    /// Where `sequence` stands, which was answered under `grant`.
+    /// Returns the status of message `sequence`, which was answered with a hold under `grant`.
     pub(super) fn stands(&self, grant: Grant, sequence: u64) -> Stands {
         let state = self.state();
         let epoch = grant.epoch;
-        // After a restore the sequence may be another message's.
+        // After a restore, the sequence may belong to a different message.
         let is_over = |last: Position| last.sequence >= sequence || !grant.covers(&last);
         match state.grant_state {
             _ if state.dropped || state.handled.is_some_and(is_over) => Stands::Gone,
@@ -376,34 +394,37 @@ impl SubscriptionState {
         }
     }
 
-    /// Counts a delivery as no longer in hand; returns true if the grant is to be returned now.
+    /// Records that a delivery is no longer in flight. Returns true if the subscription was dropped and its grant
+    /// should now be returned.
     pub(super) fn released(&self) -> bool {
         let mut state = self.state();
         state.in_hand -= 1;
         state.dropped && state.in_hand == 0
     }
 
-    /// Marks the subscription as dropped; returns true if the grant is to be returned now.
+    /// Marks the subscription as dropped. Returns true if no delivery is in flight, so that the grant can be returned
+    /// now.
     pub(super) fn dropped(&self) -> bool {
         let mut state = self.state();
         state.dropped = true;
         state.in_hand == 0
     }
 
-    /// Returns true if the subscription was dropped while a delivery is still in hand.
+    /// Returns true if the subscription was dropped but still has a delivery in flight.
     pub(super) fn lingers(&self) -> bool {
         let state = self.state();
         state.dropped && state.in_hand > 0
     }
 
-    /// Returns true if both are for the same destination.
+    /// Returns true if `other` subscribes to the same destination of the same interface or prefix.
     pub(super) fn is_to(&self, other: &Self) -> bool {
         (&self.to.interface, &self.to.destination) == (&other.to.interface, &other.to.destination)
             && self.to.is_prefix == other.to.is_prefix
     }
 
-    /// Puts back a delivery that was begun and aborted under a grant this consumer still holds: it is the next one
-    /// again, with a repeat. A relay's repeats stay the cluster's, by which it tells whether an answer was recorded.
+    /// Requeues an aborted delivery at the front and increments its repeat count, if this consumer still holds the
+    /// delivery's grant. A relay's count is left unchanged, because the relay compares it with the cluster's count to
+    /// tell whether an answer was recorded.
     pub(super) fn put_back(&self, received: &Received) {
         let mut state = self.state();
         let handled = state.handled.map_or(0, |handled| handled.sequence);
@@ -428,7 +449,7 @@ impl SubscriptionState {
         }
     }
 
-    /// Handles the end of the grant, or its passing to another consumer.
+    /// Clears a grant that has ended or passed to another consumer, and tells the deliveries in flight to abort.
     fn revoke(&self, state: &mut SubscriptionInner) {
         self.drop_grant(state);
         if let Some(relay) = &mut state.relay {
@@ -442,14 +463,14 @@ impl SubscriptionState {
         });
     }
 
-    /// Returns true if deliveries in hand under `epoch` must be dropped.
+    /// Returns true if deliveries in flight under `epoch` must be aborted.
     pub(super) fn is_revoked(&self, epoch: u64) -> bool {
         *self.revoked.borrow() >= epoch
     }
 
-    /// Waits until deliveries in hand under `epoch` must be dropped.
+    /// Waits until deliveries in flight under `epoch` must be aborted.
     pub(super) async fn revoked(&self, epoch: u64) {
-        // The sender belongs to `self`, so it can't be gone.
+        // This cannot fail, because `self` owns the sender.
         let _ = self
             .revoked
             .subscribe()
@@ -457,8 +478,9 @@ impl SubscriptionState {
             .await;
     }
 
-    /// Takes the answers to send now, in order: an acknowledgement for each reply, that of everything handled, then the
-    /// other one. Returns true if some are left for a further call.
+    /// Appends the answers that are ready to `answers`, in order: one acknowledgment per receiver's reply, a cumulative
+    /// acknowledgment of everything handled, then any other answer. Returns true if the limit on replies was reached,
+    /// so that another call is needed.
     pub(super) fn answers(&self, answers: &mut Vec<v1::Answer>) -> bool {
         let mut state = self.state();
         state.listed = false;
@@ -504,12 +526,13 @@ impl SubscriptionState {
         false
     }
 
-    /// Returns true while answers under `epoch` still count.
+    /// Returns true if `epoch` is that of the current grant, so that answers under it still count.
     pub(super) fn is_epoch(&self, epoch: u64) -> bool {
         self.state().grant.is_some_and(|grant| grant.epoch == epoch)
     }
 
-    /// Clears everything that belonged to the stream that ended; returns true if that included a grant.
+    /// Clears the state that belonged to a stream that has ended. Returns true if the subscription held a grant or
+    /// owned its prefix.
     pub(super) fn stream_ended(&self) -> bool {
         let mut state = self.state();
         let had_grant = state.grant.is_some() || state.owns_prefix();
@@ -520,7 +543,7 @@ impl SubscriptionState {
         had_grant
     }
 
-    /// Handles the end of the subscription by the node.
+    /// Handles the node's ending of this subscription, and returns whether and when to resubscribe.
     pub(super) fn ended(&self, reason: Reason, text: String) -> Ended {
         let refusal = if self.to.is_prefix && reason == Reason::UnknownInterface {
             let text = "subscribing to a prefix needs feature level 8, and the leader is older than version 0.7";
@@ -531,7 +554,8 @@ impl SubscriptionState {
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Connecting;
-        // The leader ends the next subscription too if the prefix has another owner by then.
+        // The grant was returned for a prefix handover. Resubscribe after a pause; if the prefix has another owner by
+        // then, the leader ends the new subscription too.
         if std::mem::take(&mut state.is_handing_over) && reason == Reason::Unspecified {
             return Ended::AskLater;
         }
@@ -540,8 +564,9 @@ impl SubscriptionState {
             self.changed.notify_one();
             return Ended::ForGood;
         }
-        // The position that this process remembers is void if the interface was created again. A position that the
-        // receiver keeps with its own data is the receiver's business, so the error is returned.
+        // A position that is only remembered in memory is invalid once the interface has been recreated, so drop it and
+        // resubscribe. A position that the receiver has stored is for the receiver to correct, so that case returns the
+        // error.
         if reason == Reason::Position
             && self.to.position.is_none()
             && self.to.store.is_none()
@@ -550,8 +575,9 @@ impl SubscriptionState {
             state.earlier = None;
             return Ended::AskAgain;
         }
-        // This consumer fell silent, as on a suspended machine; or a stream that it had given up was received late and
-        // taken for its newest. Another consumer can't have replaced it: each draws an id of its own.
+        // `Epoch`: this consumer missed its heartbeats, for example on a suspended machine. `Replaced`: an abandoned
+        // stream reached the leader late, and was taken for the newest. Another consumer cannot be the cause, because
+        // each has its own random id.
         let was_late = matches!(reason, Reason::Epoch | Reason::Replaced);
         if was_late || refusal.is_transient() {
             return Ended::AskLater;
@@ -561,7 +587,7 @@ impl SubscriptionState {
         Ended::ForGood
     }
 
-    /// Ends the subscription because the consumer can't go on.
+    /// Ends the subscription permanently, with `refusal` as the error for the handler.
     pub(super) fn failed(&self, refusal: &Refusal) {
         let mut state = self.state();
         self.revoke(&mut state);
@@ -573,8 +599,9 @@ impl SubscriptionState {
 }
 
 impl SubscriptionInner {
-    /// The last delivery already handled. It stops before one with a reply, which a position cannot carry: that one comes
-    /// again, and is acknowledged without being handled.
+    /// Returns the position to send when subscribing, which is normally the last handled delivery. A position cannot
+    /// carry a receiver's reply, so it stops before the first delivery with an unconfirmed reply. That delivery is then
+    /// redelivered, and acknowledged with its reply without being handled again.
     pub(super) fn position(&self) -> Option<Position> {
         let before_reply = self.replies.front().map_or(u64::MAX, |reply| reply.0 - 1);
         self.earlier.or(self.handled.map(|handled| Position {
@@ -587,17 +614,18 @@ impl SubscriptionInner {
         self.prefix.as_ref().is_some_and(|prefix| prefix.is_owned)
     }
 
-    /// A hand-over holds back all deliveries except the one that a relay has begun, and still has to answer.
+    /// Returns true if a queued delivery may be passed to the handler. During a prefix handover, the only one allowed
+    /// is a delivery that a relay has begun and must still answer.
     pub(super) fn has_next(&self) -> bool {
         !self.queue.is_empty() && (!self.is_handing_over || self.is_under_way())
     }
 
-    /// Returns true if there is a grant, under which nothing is in flight and no answer is left to send.
+    /// Returns true if the subscription holds a grant, and has no delivery in flight and no answer left to send.
     pub(super) fn can_return_grant(&self) -> bool {
         self.grant.is_some() && self.in_hand == 0 && !self.is_under_way() && !self.has_answers()
     }
 
-    /// Takes the reason why the subscription ended; returned only once.
+    /// Takes the error that ended the subscription, if any. Later calls return `None`.
     pub(super) fn take_end(&mut self) -> Option<ConsumeError> {
         self.ended.take()
     }
@@ -607,7 +635,7 @@ impl SubscriptionInner {
         self.grant.is_some() && (self.answer.is_some() || self.ackable() > self.acked)
     }
 
-    /// Has an answer other than an acknowledgement sent at once.
+    /// Stores an answer other than an acknowledgment, and returns the hint to send it at once.
     fn give(&mut self, sequence: u64, kind: Kind, reply: Option<ReceiverReply>) -> FlushHint {
         self.answer = Some((sequence, kind, reply));
         self.list_urgently()
@@ -620,19 +648,22 @@ impl SubscriptionInner {
         }
     }
 
+    /// Returns the highest sequence that can be acknowledged under this grant. It must have been handled, and either
+    /// received under this grant or begun by a relay.
     fn ackable(&self) -> u64 {
         self.handled
             .map_or(0, |handled| handled.sequence)
             .min(self.received.max(self.acknowledgeable_head().unwrap_or(0)))
     }
 
+    /// Marks the subscription for flushing if it has new acknowledgments, and decides whether they may be batched.
     fn list_answers(&mut self) -> FlushHint {
         let fresh = self.ackable().saturating_sub(self.acked);
         if fresh == 0 || self.grant.is_none() {
             return FlushHint::default();
         }
-        // At most as many acknowledged deliveries wait here as are still queued: so the node goes on sending before the
-        // queue runs dry.
+        // Flush once the pending acknowledgments are as many as the queued deliveries, so that the node sends more
+        // before the queue runs empty.
         let urgent = self.queue.is_empty() || fresh >= ACK_MAX || fresh >= self.queue.len() as u64;
         FlushHint {
             list: !std::mem::replace(&mut self.listed, true),
@@ -650,7 +681,7 @@ impl Grant {
         }
     }
 
-    /// Returns true if the position belongs to the same interface and incarnation.
+    /// Returns true if `position` has the same interface and incarnation as this grant.
     fn covers(&self, position: &Position) -> bool {
         position.interface_id == self.interface_id && position.incarnation == self.incarnation
     }

@@ -1,4 +1,5 @@
-//! The producer's task: keeps a stream to the leader, and moves messages and answers between it and the queues.
+//! The producer's background task, which maintains a stream to the leader and passes messages and results between that
+//! stream and the send queues.
 
 use super::send_queues::{SendQueues, UnexpectedResult};
 use super::{ProducerBuilder, ProducerShared};
@@ -20,13 +21,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
-/// Shortest time between two warnings that ingest is refused.
+/// Minimum interval between two warnings that ingest is being refused.
 const WARN_EVERY: Duration = Duration::from_secs(30);
-/// Most requests for interfaces' limits at once.
+/// Maximum number of concurrent queries for interfaces' `dedup_messages`.
 const QUESTIONS_MAX: usize = 16;
-/// Pause before a limit is requested again after a denial. Nodes count and audit every denial.
+/// Delay before querying an interface's `dedup_messages` again after access was denied. The delay is long because nodes
+/// count and audit every denial.
 const DENIED_PAUSE: Duration = Duration::from_secs(10);
 
+/// The result of querying an interface's `dedup_messages`.
 type Limit = Result<Option<u32>, CallError>;
 type Connection = session::Connection<IngestRequest, IngestResponse>;
 
@@ -36,11 +39,11 @@ pub(super) struct ProducerTask {
     queues: SendQueues,
     leader_finder: LeaderFinder,
     patience: Patience,
-    /// Pending requests for interfaces' `dedup_messages`.
+    /// Pending queries for interfaces' `dedup_messages`. Each resolves to the index of the send queue and the result.
     questions: FuturesUnordered<BoxFuture<'static, (u32, Limit)>>,
-    /// Queues whose request was denied, by the time from which it may be repeated.
+    /// The send queues whose `dedup_messages` query was denied, as (earliest time to retry, queue index), oldest first.
     denied: VecDeque<(Instant, u32)>,
-    /// Time of the last warning that ingest is refused.
+    /// Time of the last warning that ingest is being refused, for rate limiting.
     warned_at: Option<Instant>,
 }
 
@@ -63,7 +66,7 @@ impl ProducerTask {
         }
     }
 
-    /// Runs until the producer is closed and every message is answered, and signals that by dropping `finished`.
+    /// Runs until the producer is closed and every message has a result, then drops `finished` to signal the end.
     pub(super) async fn run(mut self, finished: watch::Sender<()>) {
         while self.work_arrived().await {
             let address = self.leader_finder.next().await;
@@ -78,7 +81,7 @@ impl ProducerTask {
         drop(finished);
     }
 
-    /// Waits until there is something to send; returns false if there never will be.
+    /// Waits until there is a message to send. Returns false if the producer is closed and has none left.
     async fn work_arrived(&mut self) -> bool {
         loop {
             if self.is_done() {
@@ -91,9 +94,9 @@ impl ProducerTask {
         }
     }
 
-    /// Takes over what was queued; returns true if the producer is closed and every message is answered.
+    /// Collects the newly queued messages, then returns true if the producer is closed and every message has a result.
     fn is_done(&mut self) -> bool {
-        // Read first: nothing is queued once the producer is closed.
+        // Read the flag before collecting the queue. Nothing is queued after closing, so no message can be missed.
         let closed = self.is_closed();
         self.take_queue();
         closed && self.queues.is_empty()
@@ -150,8 +153,8 @@ impl ProducerTask {
         .await
     }
 
-    /// Moves messages and answers until the producer is closed and done; an error is the reason why the stream ended
-    /// before.
+    /// Exchanges messages and results on the stream until the producer is closed and every message has a result. If the
+    /// stream ends first, returns the reason as an error.
     async fn exchange_frames(&mut self, mut connection: Connection) -> Result<(), Refusal> {
         let mut received_at = Instant::now();
         loop {
@@ -218,7 +221,8 @@ impl ProducerTask {
         Ok(())
     }
 
-    /// Logs a temporary refusal if it may last and an operator may have to look. A full window comes and goes.
+    /// Logs the latest transient refusal if it may persist and need an operator's attention. A full window is not
+    /// logged, because it is routine back-pressure.
     fn warn_of_refusal(&mut self, now: Instant) {
         let Some((interface, refusal)) = self.queues.take_refusal() else {
             return;
@@ -237,7 +241,7 @@ impl ProducerTask {
         }
     }
 
-    /// Returns the space of answered messages to the queue.
+    /// Returns the capacity of completed messages to the queue, and wakes `flush` if none are outstanding.
     fn give_back(&mut self) {
         let freed = self.queues.take_freed();
         if freed.messages > 0 {
@@ -268,14 +272,14 @@ impl ProducerTask {
     }
 }
 
-/// Returns true if no node will ever take this stream, because of its content or its sender. A replay would end the
-/// same way.
+/// Returns true if every node would refuse this stream permanently, because of its content or its sender, so that a
+/// replay is pointless.
 fn ends_every_stream(refusal: &Refusal) -> bool {
-    // A frame past the size that nodes read is out of range.
+    // `OutOfRange` means that a frame exceeded the nodes' size limit.
     refusal.is_final() || refusal.code == Code::OutOfRange
 }
 
-/// Asks for an interface's `dedup_messages`; `None` if the response lacks it.
+/// Queries an interface's `dedup_messages`. Returns `None` if the response has no configuration.
 async fn dedup_messages(admin: Admin, interface: &str) -> Limit {
     let found = admin.get_interface(interface).await.inspect_err(|error| {
         tracing::debug!(
@@ -285,7 +289,7 @@ async fn dedup_messages(admin: Admin, interface: &str) -> Limit {
         );
     })?;
     Ok(found.config.map(|config| match config.dedup_messages {
-        // Stands for the default.
+        // 0 stands for the cluster's default.
         0 => 1000,
         known => known,
     }))

@@ -1,10 +1,10 @@
-//! Keeps a producer's messages in order, without any input or output: which may be sent next, and what an answer, a
-//! refusal or the end of a stream means for the unanswered ones.
+//! Keeps a producer's messages in order. This module does no I/O: it decides which messages may be sent next, and how a
+//! result, a refusal or the end of a stream affects the pending ones.
 //!
-//! Each interface has a queue of its own. Its unanswered messages are, in order: `refused`, in flight, `waiting`. A
-//! temporary refusal closes the queue: the node also refuses everything behind it until a frame names the *latest*
-//! refusal. So the queue waits until all its messages in flight are answered, and for the requested pause, and then
-//! resumes with the first refused message.
+//! Each interface has its own queue, whose pending messages are, in order: `refused`, in flight, `waiting`. A transient
+//! refusal closes the queue, because the node also refuses all later messages until a frame names the number of the
+//! *latest* refusal. The queue therefore waits for the results of all its messages in flight, and for the requested
+//! pause, and then resumes with the first refused message.
 
 use super::{Acceptance, Accepted, OnRefusal, Original};
 use crate::error::{Refusal, SendError};
@@ -19,26 +19,27 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Most messages unanswered per interface until its `dedup_messages` is known: no interface can have fewer.
+/// Maximum number of messages in flight per interface while its `dedup_messages` is unknown. Every interface allows at
+/// least this many.
 const IN_FLIGHT_UNKNOWN: usize = 1;
-/// Most messages that an interface's queue sends after a refusal; every accepted one allows one more. So a full window
-/// is not flooded with messages that come back.
+/// Maximum number of messages in flight on an interface right after a refusal. Each accepted message raises the limit
+/// by one. This slow start avoids flooding a full window with messages that would be refused.
 const IN_FLIGHT_AFTER_REFUSAL: usize = 16;
-/// Shortest and longest pause if the node names none.
+/// Initial backoff after a refusal for which the node suggests no delay. The backoff doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// One unanswered message.
+/// A message that the producer has queued, and that has no result yet.
 pub(super) struct Entry {
     pub(super) message: IngestMessage,
-    /// Under whose name it is numbered, where that is not the producer's own.
+    /// The producer name to which the message's producer sequence belongs, if not this producer's own.
     pub(super) producer: Option<String>,
-    /// Bytes it takes up in the producer's queue.
+    /// Bytes that the message counts against the producer's queue capacity.
     pub(super) cost: u32,
-    /// It has been sent on a stream at least once.
+    /// True if the message has been sent at least once.
     pub(super) sent: bool,
-    /// A stream ended while it was unanswered: the node may still accept it from there, whatever answer it gets
-    /// elsewhere.
+    /// True if a stream ended while the message was in flight. A node may still accept that earlier send, whatever
+    /// result a later stream gives.
     pub(super) in_doubt: bool,
     pub(super) reply: oneshot::Sender<Result<Acceptance, SendError>>,
 }
@@ -48,22 +49,25 @@ struct SendQueue {
     waiting: VecDeque<Entry>,
     refused: VecDeque<Entry>,
     in_flight: usize,
-    /// Most messages unanswered, by the interface's `dedup_messages`; `None` while unknown.
+    /// Maximum number of messages in flight, derived from the interface's `dedup_messages`; `None` while that is
+    /// unknown.
     limit: Option<usize>,
-    /// Most messages in flight after a refusal; grows up to the limit.
+    /// A second limit on the messages in flight, which a refusal lowers and each accepted message raises by one.
     allowance: usize,
-    /// Sequence in the latest answer, named in every batch: everything sent before it is answered, too. An interface that is
-    /// created again under its name starts over at 1.
+    /// The sequence of the most recently accepted message, sent in every batch to tell the node that the producer has
+    /// the results of all earlier messages. This is not necessarily the highest sequence seen, because a recreated
+    /// interface starts over at 1.
     received: u64,
-    /// The latest refusal seen on this stream, named in every batch.
+    /// The node's number for the latest transient refusal on this stream; 0 for none. The number is sent in every
+    /// batch, because the node refuses the interface's messages until the producer names that refusal.
     latest_refusal: u64,
-    /// End of the pause after a refusal; `None` while the queue is open.
+    /// When the pause after a refusal ends; `None` while the queue may send.
     closed_until: Option<Instant>,
-    /// Consecutive pauses without an accepted message.
+    /// Number of consecutive pauses without an accepted message, for the exponential backoff.
     pauses: u32,
-    /// It is on the list `ready`.
+    /// True if this queue is in `SendQueues::ready`.
     listed: bool,
-    /// The limit was requested, and no answer has come yet.
+    /// True while a query for the interface's `dedup_messages` is pending.
     asking: bool,
 }
 
@@ -74,38 +78,40 @@ impl SendQueue {
     }
 }
 
-/// Space that answers have freed in the producer's queue.
+/// The number of messages that have completed, and the queue capacity that they free.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Freed {
     pub(super) messages: usize,
     pub(super) bytes: usize,
 }
 
-/// All of a producer's unanswered messages.
+/// All of a producer's pending messages, in one send queue per interface.
 pub(super) struct SendQueues {
     queues: Vec<SendQueue>,
-    /// Interfaces whose queues may send.
+    /// Indexes of the queues that may send, in round-robin order.
     ready: VecDeque<u32>,
-    /// Messages on the stream, in the order sent: results come in the same order.
+    /// The messages in flight, each with the index of its queue, in the order sent. Results arrive in the same order.
     in_flight: VecDeque<(u32, Entry)>,
-    /// Closed queues that only wait for the end of their pause.
+    /// Closed queues that have nothing in flight and only wait for their pause to end: a min-heap of (end of pause,
+    /// queue index).
     pausing: BinaryHeap<Reverse<(Instant, u32)>>,
-    /// Number of unanswered messages, on the stream or not.
+    /// Number of messages without a result, whether in flight or not.
     unanswered: usize,
-    /// Limit of every interface, if the program set it.
+    /// The in-flight limit for all interfaces, if the program declared their `dedup_messages`.
     limit: Option<usize>,
-    /// Interfaces whose limit is unknown and has not been requested.
+    /// Indexes of the queues whose interface's `dedup_messages` must be queried.
     unasked: Vec<u32>,
     producer: String,
-    /// Identifies this producer, so that nodes know what it may send again, independently of other producers.
+    /// A random number that identifies this producer across reconnects, so that nodes can track which messages it may
+    /// replay, independently of other producers.
     session: u64,
     on_refusal: OnRefusal,
     freed: Freed,
-    /// The latest temporary refusal, and its interface.
+    /// The latest transient refusal with the name of its interface, kept for logging.
     refusal: Option<(Arc<str>, Refusal)>,
 }
 
-/// The node returned more results than it was sent messages.
+/// The error for a node that returned more results than the number of messages sent to it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnexpectedResult;
 
@@ -127,7 +133,7 @@ impl SendQueues {
         }
     }
 
-    /// Takes what the program said of all interfaces' `dedup_messages`, so that none has to be asked.
+    /// Sets the `dedup_messages` that the program has declared for all interfaces, so that none needs to be queried.
     pub(super) fn knowing(mut self, dedup_messages: Option<u32>) -> Self {
         self.limit = dedup_messages.map(unanswered_max);
         self
@@ -154,7 +160,8 @@ impl SendQueues {
         self.unanswered += 1;
         let state = &mut self.queues[queue as usize];
         state.waiting.push_back(entry);
-        // A quiet interface has one message at a time, for which the limit need not be requested.
+        // Query the limit only once a second message is pending. A quiet interface sends one at a time, which is always
+        // allowed.
         let unanswered = state.waiting.len() + state.in_flight + state.refused.len();
         if state.limit.is_none() && !state.asking && unanswered > IN_FLIGHT_UNKNOWN {
             state.asking = true;
@@ -163,14 +170,14 @@ impl SendQueues {
         self.list(queue);
     }
 
-    /// Takes an interface whose limit has to be requested.
+    /// Takes the index and name of an interface whose `dedup_messages` must be queried.
     pub(super) fn unasked(&mut self) -> Option<(u32, Arc<str>)> {
         let queue = self.unasked.pop()?;
         Some((queue, Arc::clone(&self.queues[queue as usize].name)))
     }
 
-    /// Records the interface's `dedup_messages`; with `None`, because the request failed, it is repeated with the next
-    /// message.
+    /// Records the result of querying an interface's `dedup_messages`. `None` means that the query failed, and it is
+    /// then repeated when the next message is queued.
     pub(super) fn learned(&mut self, queue: u32, dedup_messages: Option<u32>) {
         let state = &mut self.queues[queue as usize];
         state.asking = false;
@@ -180,7 +187,7 @@ impl SendQueues {
         }
     }
 
-    /// Returns true if no message is unanswered.
+    /// Returns true if every message has a result.
     pub(super) fn is_empty(&self) -> bool {
         self.unanswered == 0
     }
@@ -193,12 +200,14 @@ impl SendQueues {
         !self.ready.is_empty()
     }
 
-    /// End of the next pause; queues with messages in flight wait for the answers first.
+    /// Returns when the next paused queue reopens. Queues that still have messages in flight are not considered until
+    /// their results arrive.
     pub(super) fn next_opening(&self) -> Option<Instant> {
         self.pausing.peek().map(|Reverse((until, _))| *until)
     }
 
-    /// Reopens the queues whose pause is over: refused messages are waiting again, in order.
+    /// Reopens the queues whose pause has ended, and moves their refused messages back to the front of `waiting`, in
+    /// order.
     pub(super) fn open_due(&mut self, now: Instant) {
         while let Some(Reverse((until, index))) = self.pausing.peek().copied() {
             if until > now {
@@ -213,8 +222,9 @@ impl SendQueues {
         }
     }
 
-    /// The next frame, which is then in flight; None where nothing may be sent. A batch is one queue's run, of
-    /// one producer; a queue with more left than fits stands at the end of the line.
+    /// Builds the next frame and marks its messages as in flight; `None` if nothing may be sent. Each batch holds
+    /// consecutive messages of one interface with the same producer name. A queue with more messages than fit goes to
+    /// the back of `ready`.
     pub(super) fn next_frame(&mut self) -> Option<IngestRequest> {
         let mut frame = IngestRequest::default();
         let mut bytes = 0;
@@ -259,7 +269,7 @@ impl SendQueues {
                 self.in_flight.push_back((index, entry));
             }
             if queue.waiting.is_empty() {
-                // Most of many thousand interfaces are idle most of the time.
+                // Free the buffer, because most of many thousand interfaces are idle most of the time.
                 queue.waiting = VecDeque::new();
             }
             let sent = !batch.messages.is_empty();
@@ -274,7 +284,7 @@ impl SendQueues {
         (messages > 0).then_some(frame)
     }
 
-    /// Handles the result of the first message in flight.
+    /// Handles the result of the oldest message in flight.
     pub(super) fn on_result(
         &mut self,
         result: IngestResult,
@@ -307,7 +317,8 @@ impl SendQueues {
                 refusal.expected_producer_sequence = (expected > 0).then_some(expected);
                 let conflicting = refused.conflicting_sequence;
                 refusal.sequence = (conflicting > 0).then_some(conflicting);
-                // A denial comes before deduplication, so it says nothing about an earlier try.
+                // A node checks access before deduplication, so a denial does not show whether an earlier send was
+                // accepted.
                 let error = if entry.in_doubt && refusal.is_about_credentials() {
                     SendError::OutcomeUnknown(Box::new(refusal))
                 } else {
@@ -357,8 +368,8 @@ impl SendQueues {
         Ok(())
     }
 
-    /// Handles the end of the stream: its unanswered messages are waiting again, in order. Refusal numbers belonged to
-    /// it.
+    /// Handles the end of the stream: moves the messages in flight back to the front of their queues, in order, and
+    /// resets the refusal numbers, which are valid only on that stream.
     pub(super) fn stream_ended(&mut self) {
         while let Some((index, mut entry)) = self.in_flight.pop_back() {
             entry.in_doubt = true;
@@ -374,7 +385,7 @@ impl SendQueues {
         }
     }
 
-    /// Fails all unanswered messages.
+    /// Fails all pending messages with `refusal`. Those that were already sent fail with `OutcomeUnknown`.
     pub(super) fn fail_all(&mut self, refusal: &Refusal) {
         self.stream_ended();
         self.ready.clear();
@@ -399,12 +410,12 @@ impl SendQueues {
         }
     }
 
-    /// Takes the latest temporary refusal, and its interface.
+    /// Takes the latest transient refusal, with the name of its interface.
     pub(super) fn take_refusal(&mut self) -> Option<(Arc<str>, Refusal)> {
         self.refusal.take()
     }
 
-    /// Takes the space freed since the last call.
+    /// Takes the queue capacity that was freed since the last call.
     pub(super) fn take_freed(&mut self) -> Freed {
         mem::take(&mut self.freed)
     }
@@ -413,12 +424,12 @@ impl SendQueues {
         self.unanswered -= 1;
         self.freed.messages += 1;
         self.freed.bytes += entry.cost as usize;
-        // The receipt may have been dropped.
+        // Sending fails if the caller has dropped the receipt, which is allowed.
         let _ = entry.reply.send(result);
     }
 
-    /// Called when an interface has one message less in flight: once it has none, only the pause keeps its queue
-    /// closed.
+    /// Schedules the reopening of a closed queue once it has no message in flight. Must be called whenever the queue's
+    /// in-flight count drops.
     fn pause_when_drained(&mut self, index: u32) {
         let queue = &self.queues[index as usize];
         if let Some(until) = queue.closed_until
@@ -428,6 +439,7 @@ impl SendQueues {
         }
     }
 
+    /// Appends a queue to `ready` if it may send and is not there yet.
     fn list(&mut self, index: u32) {
         let queue = &mut self.queues[index as usize];
         if !queue.listed && queue.may_send() {

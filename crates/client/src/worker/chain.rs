@@ -1,4 +1,4 @@
-//! An assignment with chained stages: what each stage gets, and where the chain stops.
+//! Runs an assignment with chained stages: computes each stage's input, and decides where the chain stops.
 
 use super::{Assignment, Frame, Outcome, Stage, extend_every};
 use bytes::Bytes;
@@ -9,7 +9,8 @@ use ordo_wire::v1::{Header, WorkComplete};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// What the earlier stages of a chain have changed. `None` is as it was assigned.
+/// The changes that the earlier stages of a chain have made to the message. A field is `None` if that part is still as
+/// assigned.
 #[derive(Clone, Default)]
 pub(super) struct Changes {
     pub(super) payload: Option<Bytes>,
@@ -18,7 +19,8 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Applies a completion as a node does. Headers keep their places, and an empty value removes one.
+    /// Applies a stage's completion in the same way as a node would. An existing header keeps its position, and an
+    /// empty value removes the header. `assigned` holds the headers as originally assigned.
     fn apply(&mut self, complete: &WorkComplete, assigned: &[Header]) {
         if complete.payload.is_some() {
             self.payload.clone_from(&complete.payload);
@@ -45,7 +47,7 @@ impl Changes {
 /// The stage of a chain that is running, or that ran last.
 #[derive(Clone, Copy)]
 pub(super) struct CurrentStage {
-    /// Index in the worker's list of stages.
+    /// Index of the stage in the worker's list of registered stages.
     pub(super) stage: usize,
     generation: u32,
     began_at: Instant,
@@ -60,32 +62,35 @@ impl CurrentStage {
 
 /// The outcome of one stage of a chain.
 pub(super) struct StageOutcome {
-    /// Index in the worker's list of stages.
+    /// Index of the stage in the worker's list of registered stages.
     pub(super) stage: usize,
     pub(super) generation: u32,
     pub(super) took_ms: u32,
     pub(super) outcome: Outcome,
 }
 
-/// A chain in progress.
+/// The progress of an assignment whose chained stages this worker runs one after another.
 pub(super) struct Chain {
     pub(super) frame: Arc<Frame>,
-    /// The assignment's place in the frame.
+    /// Index of the assignment in `frame.assignments`.
     index: usize,
     changes: Option<Arc<Changes>>,
-    /// The outcomes so far, from the assigned stage on.
+    /// The outcomes of the stages that have finished, starting with the assigned stage.
     outcomes: Vec<StageOutcome>,
-    /// Bytes and parts of their report.
+    /// The size of the report so far: the body bytes, and the number of parts (headers, destinations and chained
+    /// outcomes).
     size: (usize, usize),
     pub(super) current: CurrentStage,
-    /// When the lease, which all stages share, is first due for an extension. No stage begins after that.
+    /// When the lease, which all stages share, is first due for an extension. No further stage starts after this time.
     pub(super) extend_at: Instant,
-    /// True once an extension is sent. The node then applies the current stage's time limit, so no other may follow.
+    /// True once a lease extension has been sent. The node then applies the current stage's time limit, so no further
+    /// stage may start.
     pub(super) is_extended: bool,
 }
 
 impl Chain {
-    /// Begins the chain of an assignment for `stage`, if it has one.
+    /// Starts the chain of assignment `index` in `frame`, with `stage` as the first stage. Returns `None` if the
+    /// assignment has no chained stages.
     pub(super) fn begin(frame: &Arc<Frame>, index: usize, stage: usize) -> Option<Self> {
         let assignment = &frame.assignments[index];
         if assignment.chain.is_empty() {
@@ -108,8 +113,12 @@ impl Chain {
         })
     }
 
-    /// Takes the current stage's outcome. Unless the chain stops, the next stage becomes the current one, and its input is
-    /// returned with this `token`.
+    /// Records the current stage's outcome, advances to the next stage, and returns that stage's input, identified by
+    /// `token`.
+    ///
+    /// Returns `None` if the chain stops here. That happens if the outcome is not a valid completion, the report has
+    /// grown too large, the lease was extended or is due for extension, or there is no next stage that this worker
+    /// serves.
     pub(super) fn advance(
         &mut self,
         outcome: Outcome,
@@ -121,14 +130,15 @@ impl Chain {
         self.size.0 += outcome.body_bytes();
         self.size.1 += outcome.parts() + usize::from(link > 0);
         let fits = self.size.0 <= BODY_BYTES_MAX && self.size.1 <= FRAME_PARTS_MAX;
-        // Headers that a node refuses may be so many that merging them would block the worker, or fill a frame.
+        // Do not continue with headers that a node would refuse. There may be so many that merging them would block the
+        // worker, or fill a frame.
         let is_valid = match outcome.kind() {
             Some(Kind::Complete(complete)) => check_headers(&complete.headers).is_ok(),
             _ => true,
         };
         let fits = fits && is_valid;
         if !fits && link > 0 {
-            // The node assigns this stage again, and its outcome then has a report to itself.
+            // Leave this outcome out. The node assigns the stage again, and its outcome then gets a report of its own.
             return None;
         }
         self.outcomes.push(StageOutcome {
@@ -146,7 +156,7 @@ impl Chain {
         match self.outcomes[link].outcome.kind() {
             None => {}
             Some(Kind::Complete(complete)) => {
-                // This copies only if a handler has kept its input.
+                // `make_mut` copies the changes only if an earlier handler still holds its `Assignment`.
                 let changes = Arc::make_mut(self.changes.get_or_insert_default());
                 changes.apply(complete, &assigned.headers);
             }
@@ -166,7 +176,8 @@ impl Chain {
         })
     }
 
-    /// Returns the outcome of the assigned stage, and those of the chained ones. Only for a chain that has stopped.
+    /// Returns the outcome of the assigned stage, and those of the chained stages. Call this only after the chain has
+    /// stopped.
     pub(super) fn into_outcomes(mut self) -> (Outcome, Vec<StageOutcome>) {
         (self.outcomes.remove(0).outcome, self.outcomes)
     }

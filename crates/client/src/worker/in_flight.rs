@@ -1,4 +1,4 @@
-//! A worker's work in progress: calls the handlers and extends their leases. Outlives every stream.
+//! A worker's work in progress: calls the handlers and extends their leases. This state survives reconnects.
 
 mod reports;
 
@@ -23,17 +23,18 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// Identifies an assignment to the node. Refers to nothing in the frame that it came with: the frame's memory is free
-/// for the next one as soon as the handlers are done, and does not wait for the answers to their reports.
+/// The fields that identify an assignment to the node. They borrow nothing from the assignment's frame, so the frame's
+/// memory can be reused as soon as the handlers finish, without waiting for the results of their reports.
 struct Held {
     interface_id: Uuid,
     sequence: u64,
-    /// Index in the worker's list of stages.
+    /// Index of the assigned stage in the worker's list of registered stages.
     stage: usize,
     turn: u32,
-    /// Generation of the stage, which an `unavailable` names.
+    /// The stage's outage generation at the time of the assignment. An `unavailable` report carries it, so that a stale
+    /// report does not suspend the stage.
     stage_generation: u32,
-    /// Only for an assignment with a chain.
+    /// The stage of the chain that is running or ran last; `None` if the assignment has no chain.
     current: Option<CurrentStage>,
 }
 
@@ -58,7 +59,7 @@ struct Running {
     chain: Option<Chain>,
 }
 
-/// A handler's future, and the assignment it belongs to.
+/// A handler's future, tagged with the token of its assignment.
 struct Work {
     token: u64,
     working: Working,
@@ -77,12 +78,13 @@ impl Future for Work {
     }
 }
 
-/// Waits for a handler's outcome, and extends its lease until then.
+/// Waits for a handler's outcome, extending the assignment's lease in the meantime.
 ///
-/// A handler that hangs is dropped after `extend_max`, which is a failed attempt. If it lost its lease instead, the
-/// message would go to a worker that gets nothing else meanwhile, and hang there for as long again.
+/// A handler that hangs is dropped after `extend_max`, which counts as a failed attempt. Letting the lease expire would
+/// be worse: the message would be isolated on a worker that gets no other work meanwhile, and would hang there just as
+/// long again.
 ///
-/// In a chain, earlier stages have used a part of the lease, and the first extension is due at `extend_at`.
+/// In a chain, earlier stages have already used part of the lease, so the first extension is due at `extend_at`.
 async fn extended(
     mut working: Working,
     frame: Arc<Frame>,
@@ -116,14 +118,14 @@ pub(super) struct InFlightWork {
     stages: Vec<Stage>,
     extend_max: Duration,
     next_token: u64,
-    /// Assignments given to a handler and not finished.
+    /// The assignments whose handlers are still running, by token.
     held: BTreeMap<u64, Running>,
     working: FuturesUnordered<Work>,
-    /// Reports to send.
+    /// Reports of finished assignments that have yet to be sent.
     outbox: VecDeque<Report>,
-    /// Reports sent on this stream; results come in the same order.
+    /// Reports sent on the current stream that await their results, which arrive in the same order.
     unanswered: VecDeque<Report>,
-    /// Reports that were temporarily refused: sent again after a pause.
+    /// Reports that got a transient refusal, and are resent after a pause.
     postponed: Vec<Report>,
     pub(super) extensions: Arc<Extensions>,
     counters: Arc<Counters>,
@@ -149,7 +151,8 @@ impl InFlightWork {
         self.stages.iter().map(|stage| stage.name.clone()).collect()
     }
 
-    /// Starts work on assignments that came together. A handler that finishes immediately costs no more than its call.
+    /// Starts the handlers for the assignments of one frame. A handler that finishes immediately is reported without
+    /// being added to the set of running futures.
     pub(super) fn take(&mut self, assignments: Vec<WorkAssignment>) {
         let frame = Arc::new(Frame {
             assignments,
@@ -169,7 +172,7 @@ impl InFlightWork {
             .iter()
             .position(|stage| stage.name == assignment.stage)
         else {
-            // Not held: others get it once its lease is over.
+            // Ignore the assignment. The leader reassigns the message once the lease expires.
             tracing::warn!(
                 interface = assignment.interface,
                 sequence = assignment.sequence,
@@ -205,13 +208,15 @@ impl InFlightWork {
         }
     }
 
-    /// Each handler call has its own, so that the [`Extender`](super::Extender) of one stage has no effect on the next.
+    /// Returns a new token. Each handler call gets its own, so that the [`Extender`](super::Extender) of one stage has
+    /// no effect on the next stage of a chain.
     fn new_token(&mut self) -> u64 {
         self.next_token += 1;
         self.next_token
     }
 
-    /// Calls the handler of a stage. Returns its outcome if that is ready; otherwise it joins the work in progress.
+    /// Calls the handler of a stage, and returns the outcome if it is ready at once. Otherwise adds the handler's
+    /// future to `working` and returns `None`.
     fn call(
         &mut self,
         stage: usize,
@@ -225,7 +230,8 @@ impl InFlightWork {
             Handler::Call(handler) => return Some(handler(assignment)),
             Handler::Future(handler) => handler(assignment),
         };
-        // If it is not ready, it is polled once more as part of the set, with a waker.
+        // This first poll uses a no-op waker. A pending future is polled again in `working`, which registers a real
+        // one.
         if let Some(outcome) = working.as_mut().now_or_never() {
             return Some(outcome);
         }
@@ -240,7 +246,8 @@ impl InFlightWork {
         None
     }
 
-    /// Runs the chained stages that follow an outcome until one has to wait, or queues the report.
+    /// Handles a stage's outcome. Runs the following chained stages until one is pending, and queues the report if the
+    /// assignment is finished.
     fn on_outcome(&mut self, running: Running, mut outcome: Outcome) {
         let Running { mut held, chain } = running;
         let Some(mut chain) = chain else {
@@ -274,8 +281,8 @@ impl InFlightWork {
         !self.working.is_empty()
     }
 
-    /// Waits for work to finish, and collects everything that has. Only to be called while
-    /// [`InFlightWork::is_working`]. Cancel-safe.
+    /// Waits for a handler to finish, then processes the outcomes of all finished handlers, up to about one frame's
+    /// worth. Call this only while [`InFlightWork::is_working`]. Cancel-safe.
     pub(super) async fn finished(&mut self) {
         let mut next = self.working.next().await;
         for _ in 0..FRAME_ITEMS_MAX {
@@ -285,7 +292,7 @@ impl InFlightWork {
             }
             next = self.working.next().now_or_never().flatten();
         }
-        // The last one taken must not be lost.
+        // The loop has reached its limit with one more outcome already taken, which must not be lost.
         if let Some((token, outcome)) = next
             && let Some(running) = self.held.remove(&token)
         {
@@ -293,7 +300,8 @@ impl InFlightWork {
         }
     }
 
-    /// Everything that the node thinks this worker holds: work in progress, and finished work that is not recorded.
+    /// Lists the assignments that this worker holds from the node's point of view: running ones, and finished ones
+    /// whose report is not recorded yet.
     pub(super) fn holds(&self) -> Vec<WorkExtend> {
         let reports = self
             .unanswered
@@ -309,8 +317,8 @@ impl InFlightWork {
             .collect()
     }
 
-    /// Takes the requested extensions of assignments still held, as many as fit into a frame. The others wait for the
-    /// next one.
+    /// Takes as many requested lease extensions as fit into a frame, skipping assignments whose handler has finished.
+    /// The remaining requests wait for the next frame.
     pub(super) fn next_extends(&mut self) -> Vec<WorkExtend> {
         let mut wanted = self
             .extensions

@@ -12,16 +12,17 @@ use std::fmt;
 use std::sync::Once;
 use std::time::Duration;
 
-/// Result of an assignment.
+/// The result that a handler returns for an assignment.
 #[derive(Clone)]
 #[must_use]
 pub struct Outcome {
-    /// `None` is a completion that changes nothing, as most are: every report is kept until it is answered.
+    /// `None` is a completion that changes nothing, which is the most common outcome. The others are boxed to keep
+    /// reports small, since each is retained until its result arrives.
     kind: Option<Box<Kind>>,
 }
 
 impl Outcome {
-    /// Completes the stage; the payload stays as it is.
+    /// Completes the stage, leaving the payload unchanged.
     pub fn complete() -> Self {
         Self { kind: None }
     }
@@ -34,34 +35,36 @@ impl Outcome {
         }))
     }
 
-    /// Reports a failed attempt; the stage is tried again after a back-off. `reason` is for people: it must not contain
-    /// patient data, and is cut after 1,024 bytes. The same goes for the reasons below.
+    /// Reports a failed attempt. The stage is retried after a backoff.
+    ///
+    /// In all outcomes, `reason` is human-readable, must not contain patient data, and is truncated to 1,024 bytes.
     pub fn retry(reason: impl Into<String>) -> Self {
         Self::of(Kind::Retry(WorkRetry {
             reason: bounded_reason(reason),
         }))
     }
 
-    /// Fails the message at once: it will never succeed.
+    /// Fails the message at once, without further attempts, because it can never succeed.
     pub fn reject(reason: impl Into<String>) -> Self {
         Self::of(Kind::Reject(WorkReject {
             reason: bounded_reason(reason),
         }))
     }
 
-    /// Skips the message without a dead letter: it is not wanted downstream.
+    /// Skips a message that is not wanted downstream, without leaving a dead letter.
     pub fn filter(reason: impl Into<String>) -> Self {
         Self::of(Kind::Filter(WorkFilter {
             reason: bounded_reason(reason),
         }))
     }
 
-    /// Works on the stage again after this time, which is no failed attempt: something outside is not done yet. `state`,
-    /// at most 4,096 bytes, comes back as [`Assignment::defer_state`](super::Assignment::defer_state), so that what is
-    /// done already is not done again.
+    /// Asks for the stage to run again after the delay `after`, for example to wait for an external system. This does
+    /// not count as a failed attempt. `state`, at most 4,096 bytes, is passed back as
+    /// [`Assignment::defer_state`](super::Assignment::defer_state), so that the handler can skip the work that is
+    /// already done.
     ///
-    /// From its first deferral on a message may stay in the stage until the stage's deadline; then it fails. A time beyond
-    /// that deadline, or a larger state, counts as a failed attempt whose reason says so.
+    /// From its first deferral on, a message may stay in the stage until the stage's deadline, and then fails. A delay
+    /// beyond that deadline, or a larger state, counts as a failed attempt with a reason that says so.
     pub fn defer(after: Duration, state: impl Into<Bytes>) -> Self {
         Self::of(Kind::Defer(WorkDefer {
             after_ms: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),
@@ -69,9 +72,12 @@ impl Outcome {
         }))
     }
 
-    /// Reports that something which the stage needs is unavailable: no failed attempt of this message, but a pause of the
-    /// stage for the whole interface. After it one message is tried: if that goes well the stage goes on, otherwise the
-    /// pause is doubled. It is limited to a day; one of less than a millisecond takes the default of a second.
+    /// Reports that a dependency of the stage is unavailable. This does not count as a failed attempt, but suspends the
+    /// stage for the whole interface.
+    ///
+    /// After `pause`, one message is tried as a probe. If the probe succeeds the stage resumes, and otherwise the pause
+    /// doubles. The pause is capped at one day, and a pause under one millisecond is replaced by the default of one
+    /// second.
     pub fn unavailable(pause: Duration, reason: impl Into<String>) -> Self {
         Self::of(Kind::Unavailable(WorkUnavailable {
             after_ms: pause_ms(pause),
@@ -80,8 +86,8 @@ impl Outcome {
         }))
     }
 
-    /// Sets the message's key, 1 to 255 bytes: what it shares with other messages of one patient or one order. Has no
-    /// effect on any outcome but a completed stage.
+    /// Sets the message's key (1 to 255 bytes), a value shared by related messages such as a patient or order id. Has
+    /// no effect unless the outcome is a completion.
     pub fn with_key(mut self, key: impl Into<Bytes>) -> Self {
         if let Some(complete) = self.completion() {
             complete.key = key.into();
@@ -89,7 +95,7 @@ impl Outcome {
         self
     }
 
-    /// Sets a header; an empty value removes it. Has no effect on any outcome but a completed stage.
+    /// Sets a header, or removes the header if `value` is empty. Has no effect unless the outcome is a completion.
     pub fn with_header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         if let Some(complete) = self.completion() {
             complete.headers.push(Header {
@@ -100,10 +106,10 @@ impl Outcome {
         self
     }
 
-    /// Names the destinations that the message is for. Has no effect on any outcome but a completed stage.
+    /// Routes the message to these destinations. Has no effect unless the outcome is a completion.
     ///
-    /// An empty list does not mean none: the routing stays as it is, which by default is every destination, and a warning
-    /// is logged once. For a computed list, use [`Outcome::try_for_destinations`].
+    /// An empty list does not mean none: the routing stays as it is, which by default is every destination, and a
+    /// warning is logged once. For a computed list, use [`Outcome::try_for_destinations`].
     pub fn for_destinations<D: Into<String>>(
         mut self,
         destinations: impl IntoIterator<Item = D>,
@@ -149,7 +155,7 @@ impl Outcome {
         }
     }
 
-    /// What a completed stage changes; `None` for any other outcome.
+    /// Returns the completion's changes to the message for editing; `None` if the outcome is not a completion.
     fn completion(&mut self) -> Option<&mut WorkComplete> {
         let kind = self.kind.get_or_insert_with(|| Box::new(unchanged()));
         match &mut **kind {
@@ -158,7 +164,8 @@ impl Outcome {
         }
     }
 
-    /// The outcome's name if a node may refuse what it holds for good.
+    /// Returns a name for the outcome ("completion" or "deferral") if it carries data that a node may refuse
+    /// permanently; `None` for the other outcomes.
     pub(super) fn refusable(&self) -> Option<&'static str> {
         match self.kind.as_deref() {
             None | Some(Kind::Complete(_)) => Some("completion"),
@@ -167,12 +174,13 @@ impl Outcome {
         }
     }
 
-    /// Bytes of its payload, or of the state that a deferral leaves.
+    /// Returns the size of a completion's payload or of a deferral's state.
     pub(super) fn body_bytes(&self) -> usize {
         self.kind().map_or(0, body_bytes)
     }
 
-    /// Number of headers and destinations.
+    /// Returns the number of headers and destinations that a completion sets, which count toward a frame's limit on
+    /// parts.
     pub(super) fn parts(&self) -> usize {
         match self.kind.as_deref() {
             Some(Kind::Complete(complete)) => complete.headers.len() + complete.destinations.len(),
@@ -180,18 +188,18 @@ impl Outcome {
         }
     }
 
-    /// The outcome as the protocol carries it; `None` for a completion that changes nothing.
+    /// Returns the outcome in its protocol form; `None` for a completion that changes nothing.
     pub(super) fn kind(&self) -> Option<&Kind> {
         self.kind.as_deref()
     }
 }
 
-/// A completion that changes nothing.
+/// Returns the protocol form of a completion that changes nothing.
 fn unchanged() -> Kind {
     Kind::Complete(WorkComplete::default())
 }
 
-/// Outcomes are equal if they report the same, so that a test can compare a handler's result.
+/// Two outcomes are equal if they produce the same report, so that a test can compare a handler's result.
 impl PartialEq for Outcome {
     fn eq(&self, other: &Self) -> bool {
         let unchanged = unchanged();

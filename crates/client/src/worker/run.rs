@@ -1,4 +1,5 @@
-//! The worker's task: keeps a stream to the leader, and moves assignments and reports between it and the handlers.
+//! The worker's background task, which maintains a stream to the leader and passes assignments and reports between that
+//! stream and the handlers.
 
 use super::in_flight::InFlightWork;
 use super::{Counters, WorkerBuilder};
@@ -20,7 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 use tonic::Code;
 use uuid::Uuid;
 
-/// Pause before a temporarily refused report is sent again.
+/// Delay before resending a report that got a transient refusal.
 const POSTPONED: Duration = Duration::from_millis(50);
 
 type Connection = session::Connection<Encoded, WorkResponse>;
@@ -34,7 +35,7 @@ pub(super) struct WorkerTask {
     drain_max: Duration,
 }
 
-/// Everything to send on a stream besides reports.
+/// The items that a worker's next frame must carry besides reports: lease extensions, a heartbeat, or the drain flag.
 #[derive(Default)]
 struct Pending {
     extends: bool,
@@ -74,7 +75,7 @@ impl WorkerTask {
         }
     }
 
-    /// Runs until the worker is drained, or refused permanently.
+    /// Runs until the worker is drained, or until the cluster refuses it permanently.
     pub(super) async fn run(mut self, mut drain: watch::Receiver<bool>) -> Result<(), WorkError> {
         let mut drain_by = None;
         loop {
@@ -105,7 +106,8 @@ impl WorkerTask {
         }
     }
 
-    /// Opens a stream; its first frame identifies the worker and names the assignments it still holds.
+    /// Opens a stream to `address`. The first frame identifies the worker, and lists the assignments that it still
+    /// holds.
     async fn connect(&mut self, address: &str, draining: bool) -> Result<Connection, Refusal> {
         let mut hello = WorkHello {
             holds: self.in_flight.holds(),
@@ -134,21 +136,24 @@ impl WorkerTask {
         while_working(&mut self.in_flight, opened).await
     }
 
-    /// Moves assignments and reports until the worker is drained; an error is the reason why the stream ended before.
+    /// Exchanges assignments and reports on the stream until the worker is drained. If the stream ends first, returns
+    /// the reason as an error.
     async fn exchange_frames(
         &mut self,
         mut connection: Connection,
         drain: &mut watch::Receiver<bool>,
     ) -> Result<(), Refusal> {
         let mut received_at = Instant::now();
-        // Thousands of workers find a new leader at once, and must not all speak at once from then on.
+        // Randomize the heartbeat's phase. Thousands of workers connect to a new leader at once, and their heartbeats
+        // would otherwise stay synchronized.
         let phase = self.cluster.random_number() % WORKER_HEARTBEAT_EVERY.as_millis() as u64;
         let first = received_at + Duration::from_millis(phase);
         let mut heartbeats = interval_at(first, WORKER_HEARTBEAT_EVERY);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heartbeat = 0;
         let mut pending = Pending::default();
-        // Number of the heartbeat sent with the drain: once it is answered, no assignment is under way any more.
+        // Number of the heartbeat sent with the drain flag. Once that heartbeat is answered, no further assignment can
+        // arrive.
         let mut last_word: Option<u64> = None;
         let mut no_more = false;
         let mut postponed_until = None;
@@ -215,7 +220,8 @@ impl WorkerTask {
     }
 }
 
-/// Builds one frame from everything that is ready to be sent.
+/// Builds a worker's next frame from the queued reports, and from the extensions, heartbeat and drain flag in
+/// `pending`.
 fn frame(in_flight: &mut InFlightWork, pending: &mut Pending) -> Encoded {
     let pending = std::mem::take(pending);
     let mut frame = Encoded::default();
@@ -233,7 +239,7 @@ fn frame(in_flight: &mut InFlightWork, pending: &mut Pending) -> Encoded {
     frame
 }
 
-/// Keeps handlers running while there is no stream.
+/// Awaits `what`, while continuing to run the handlers. Used when there is no stream.
 async fn while_working<T>(in_flight: &mut InFlightWork, what: impl Future<Output = T>) -> T {
     let mut what = pin!(what);
     loop {
@@ -246,7 +252,7 @@ async fn while_working<T>(in_flight: &mut InFlightWork, what: impl Future<Output
 }
 
 async fn draining(drain: &mut watch::Receiver<bool>) {
-    // The worker has no handle any more, so it is being aborted.
+    // An error means that the `Worker` was dropped, so this task is about to be aborted.
     if drain.wait_for(|drain| *drain).await.is_err() {
         std::future::pending::<()>().await;
     }

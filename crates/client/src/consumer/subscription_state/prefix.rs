@@ -1,11 +1,11 @@
-//! What the subscription to a prefix keeps in place of a grant and its deliveries.
+//! The state of a prefix subscription, which has ownership and offers instead of a grant and deliveries.
 
 use super::SubscriptionState;
 use ordo_wire::v1::{Offer, ReceiverHabits};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Something that the subscription's handle has not seen yet.
+/// An ownership change or offer that has not been returned to the prefix subscription's handle yet.
 pub(in crate::consumer) enum Notice {
     Owned(ReceiverHabits),
     StandingBy(String),
@@ -14,13 +14,14 @@ pub(in crate::consumer) enum Notice {
 
 #[derive(Default)]
 pub(in crate::consumer) struct Prefix {
-    /// True if the last word of any leader was that this consumer is the owner.
+    /// True if the most recent report from any leader was that this consumer owns the prefix.
     pub(super) is_owned: bool,
-    /// The last change of that.
+    /// The latest ownership change, until the handle takes it.
     change: Option<Notice>,
     offers: VecDeque<Offer>,
-    /// The interfaces whose offer is queued or in use, each with a later offer that waits for its end. The leader may offer
-    /// a destination again before the handler has noticed that its idle subscription is over.
+    /// The interfaces, by name, whose offer is queued or in use. The value is a later offer that is held back until the
+    /// earlier one ends. The leader may offer a destination again before the handler has noticed that its idle
+    /// subscription has ended.
     in_use: BTreeMap<String, Option<Offer>>,
 }
 

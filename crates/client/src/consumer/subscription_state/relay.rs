@@ -1,4 +1,5 @@
-//! What the subscription of a [relay](crate::SubscribeTo::relay) keeps beyond the others.
+//! The additional state of a [relay's](crate::SubscribeTo::relay) subscription, which avoids resending a message after
+//! a reconnect.
 
 use super::{FlushHint, Received, SubscriptionInner, SubscriptionState};
 use crate::consumer::{GrantState, Position};
@@ -6,35 +7,42 @@ use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content;
 use ordo_wire::v1::{ReceiverReply, RelayReport, RelayUpdate, SubscriptionGranted};
 
-/// What a relay knows about its destination.
+/// The state of a relay's grant and destination, as far as the relay knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Standing {
-    /// The state of its grant.
+    /// The state of the relay's grant.
     pub grant: GrantState,
-    /// The last update, which may be from an earlier grant. Leaders before version 0.6 send none.
+    /// The leader's latest update about the destination, which may be from an earlier grant. Leaders before version 0.6
+    /// send none.
     pub update: RelayUpdate,
-    /// The last message that needs no answer any more, by the current grant.
+    /// The position of the last message that no longer needs an answer, because it was acknowledged or withdrawn;
+    /// `None` without a current grant.
     pub done_through: Option<Position>,
 }
 
 #[derive(Default)]
 pub(super) struct Relay {
     update: RelayUpdate,
-    /// The standing has changed since it was last taken.
+    /// True if the [`Standing`] has changed since `take_standing` last returned it.
     has_changed: bool,
-    /// The sequence that may have reached the receiver, until the cluster has recorded its answer.
+    /// The sequence that the relay has started to send, and that may have reached the receiver. Cleared once the
+    /// cluster has recorded the answer.
     begun: Option<u64>,
-    /// An answer other than an acknowledgment, until the cluster has recorded it.
+    /// The last answer other than an acknowledgment, kept until the cluster has recorded it, so that it can be sent
+    /// again after a reconnect.
     kept: Option<Box<Kept>>,
-    /// Since this epoch, only the relay's own reconnects have raised the epoch, so no refusal has been recorded.
+    /// The epoch since which only the relay's own reconnects have raised the epoch. A recorded retry or rejection
+    /// raises the epoch too, so none has been recorded since.
     renewed_from: u64,
-    /// A sequence that takes too long, and why.
+    /// The sequence of a delivery that is taking too long, and the reason to report to the leader.
     delay: Option<(u64, String)>,
-    /// What the leader has under this grant.
+    /// The last report sent to the leader under this grant.
     reported: RelayReport,
 }
 
+/// A relay's answer, other than an acknowledgment, that the cluster has not recorded yet, with the delivery that it
+/// answers.
 struct Kept {
     received: Received,
     kind: Kind,
@@ -42,10 +50,13 @@ struct Kept {
 }
 
 impl Kept {
-    /// Returns true if this delivery shows that the answer was not recorded.
+    /// Returns true if `again` is a redelivery of the answered message and shows that the cluster did not record the
+    /// answer, which should then be sent again.
     ///
-    /// A refusal that the circuit breaker has excused counts no attempt, and its message may come again hours later. Only
-    /// the epoch shows it: after a refusal in epoch 3, a reconnect gets epoch 4 if it was lost, and 5 if it was recorded.
+    /// A recorded answer normally raises the message's count of attempts or repeats. But a refusal that the circuit
+    /// breaker has excused counts no attempt, and the message may be redelivered hours later. Only the epoch then tells
+    /// the cases apart: after a refusal in epoch 3, a reconnect gets epoch 4 if the answer was lost, and 5 if it was
+    /// recorded.
     fn applies_to(&self, again: &Received, renewed_from: u64) -> bool {
         let before = &self.received;
         let edits = |received: &Received| match &received.wire.content {
@@ -68,7 +79,8 @@ impl Kept {
 }
 
 impl Relay {
-    /// Notes a grant. A renewal is the first one on a stream, with the epoch directly after the relay's last.
+    /// Records a new grant. `is_renewal` is true for the first grant on a stream, if its epoch directly follows the
+    /// relay's previous epoch.
     pub(super) fn granted(&mut self, granted: &SubscriptionGranted, is_renewal: bool) {
         if !is_renewal {
             self.renewed_from = granted.epoch;
@@ -76,7 +88,8 @@ impl Relay {
         self.finish_through(granted.checkpoint);
     }
 
-    /// Forgets the message in hand if the destination is done with it.
+    /// Clears the begun message, the unconfirmed answer and the reported delay, each if its sequence is at most
+    /// `sequence`.
     fn finish_through(&mut self, sequence: u64) {
         self.begun.take_if(|begun| *begun <= sequence);
         self.kept
@@ -84,7 +97,8 @@ impl Relay {
         self.delay.take_if(|(delayed, _)| *delayed <= sequence);
     }
 
-    /// Notes that the grant is over. The leader counts what was begun under it.
+    /// Records that the grant has ended. The begun message can be forgotten, because the leader itself counts it as a
+    /// possible repeat.
     pub(super) fn revoked(&mut self) {
         self.begun = None;
         self.delay = None;
@@ -97,14 +111,17 @@ impl Relay {
 }
 
 impl SubscriptionInner {
-    /// Returns true if a message may have reached the receiver, and the cluster has not recorded its answer.
+    /// Returns true if a relay's message may have reached the receiver, and the cluster has not recorded the answer
+    /// yet.
     pub(in crate::consumer) fn is_under_way(&self) -> bool {
         self.relay
             .as_ref()
             .is_some_and(|relay| relay.begun.is_some())
     }
 
-    /// The sequence that may be acknowledged without having been received under this grant.
+    /// Returns the sequence that a relay may acknowledge although it was not delivered under the current grant: the
+    /// message that the relay began earlier, if that is the first unacknowledged one and the leader has sent an update
+    /// for this epoch.
     pub(super) fn acknowledgeable_head(&self) -> Option<u64> {
         let relay = self.relay.as_ref()?;
         relay
@@ -112,7 +129,7 @@ impl SubscriptionInner {
             .filter(|begun| relay.update.epoch == self.epoch && *begun == self.acked + 1)
     }
 
-    /// The standing, if it has changed since the last call.
+    /// Returns the relay's standing if it has changed since the last call.
     pub(in crate::consumer) fn take_standing(&mut self) -> Option<Standing> {
         let relay = self.relay.as_mut().filter(|relay| relay.has_changed)?;
         relay.has_changed = false;
@@ -130,7 +147,8 @@ impl SubscriptionInner {
         })
     }
 
-    /// Gives the kept answer to the next delivery, if it is about that.
+    /// Sends the relay's unconfirmed answer again if the next queued delivery is the same message and the answer was
+    /// not recorded. Otherwise discards the answer as stale, unless no delivery is queued yet.
     pub(super) fn repeat_kept(&mut self) -> Option<FlushHint> {
         let relay = self.relay.as_mut()?;
         let next = self.queue.front()?;
@@ -147,7 +165,8 @@ impl SubscriptionInner {
         Some(self.give(sequence, kind, reply))
     }
 
-    /// The report that the leader lacks.
+    /// Returns the relay's current report if it differs from the last one sent, and the leader has sent an update for
+    /// this grant.
     fn due_report(&self) -> Option<RelayReport> {
         let relay = self.relay.as_ref()?;
         let report = RelayReport {
@@ -189,7 +208,9 @@ impl SubscriptionState {
         }
     }
 
-    /// Marks a delivery as begun, unless it is void or the destination is on hold. The same lock confirms a hold.
+    /// Marks a delivery as begun and returns true, unless the delivery is no longer valid or the destination is under
+    /// an operator hold. The report that confirms a hold is built under the same lock, so no delivery can begin after
+    /// the confirmation.
     pub(in crate::consumer) fn try_begin(&self, received: &Received) -> bool {
         let mut state = self.state();
         if state.void || state.grant != Some(received.grant) {
@@ -204,7 +225,9 @@ impl SubscriptionState {
         true
     }
 
-    /// Keeps a relay's answer until it is recorded. Returns `None` unless its grant is over.
+    /// Saves a relay's answer until the cluster has recorded it. Returns `None` if the caller should send the answer
+    /// normally, because this is not a relay or the delivery's grant is still current. Otherwise the answer is sent
+    /// when the message is redelivered, which may already have happened.
     pub(in crate::consumer) fn keep(
         &self,
         received: &Received,
@@ -228,7 +251,7 @@ impl SubscriptionState {
         state.list_report()
     }
 
-    /// Notes that the cluster has recorded an answer.
+    /// Updates a relay's state after the cluster has recorded the answer given for `sequence` in `epoch`.
     pub(in crate::consumer) fn recorded(
         &self,
         epoch: u64,
@@ -239,7 +262,8 @@ impl SubscriptionState {
         let Some(relay) = &mut state.relay else {
             return FlushHint::default();
         };
-        // The result may come after the message has been delivered and begun again.
+        // The result may arrive after the message has been redelivered and begun again. So finish `sequence` only if
+        // the unconfirmed answer is not from a later epoch.
         let was_kept = relay
             .kept
             .as_ref()

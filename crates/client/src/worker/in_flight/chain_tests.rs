@@ -1,4 +1,4 @@
-//! Assignments with chained stages.
+//! Tests of assignments with chained stages.
 
 use super::tests::next_reports;
 use super::*;
@@ -18,7 +18,7 @@ fn headers(pairs: &[(&str, &str)]) -> Vec<Header> {
     pairs.iter().map(header).collect()
 }
 
-/// Gives a worker of the stages a, b and c an assignment for a, with b and c chained.
+/// Creates a worker state for the stages a, b and c, and starts an assignment for a with b and c chained.
 fn at_work(handler: impl Fn() -> Handler) -> InFlightWork {
     let stages = ["a", "b", "c"].map(|name| Stage {
         name: name.to_owned(),
@@ -47,7 +47,8 @@ fn at_work(handler: impl Fn() -> Handler) -> InFlightWork {
     in_flight
 }
 
-/// Runs a chain whose stages have these outcomes. Also returns the input of each handler that was called.
+/// Runs a chain whose stages return these outcomes. Returns the worker state, and the input of each handler that was
+/// called.
 fn run(outcomes: [Outcome; 3]) -> (InFlightWork, Vec<Assignment>) {
     let (sender, inputs) = mpsc::channel();
     let in_flight = at_work(|| {
@@ -62,7 +63,7 @@ fn run(outcomes: [Outcome; 3]) -> (InFlightWork, Vec<Assignment>) {
     (in_flight, inputs.try_iter().collect())
 }
 
-/// Begins a chain whose stages each take this many seconds.
+/// Starts a chain whose stages each take this many seconds.
 fn taking(seconds: u64) -> InFlightWork {
     at_work(|| {
         Handler::Future(Box::new(move |_| {
@@ -142,7 +143,8 @@ async fn a_chain_ends_after_the_stage_with_which_its_results_are_large() {
 #[tokio::test(start_paused = true)]
 async fn an_outcome_that_does_not_fit_into_the_report_is_left_out() {
     let bytes = [CHAIN_BYTES_TARGET, BODY_BYTES_MAX].map(|it| Outcome::complete_with(vec![0; it]));
-    // The chained outcome itself is the part that is too many.
+    // Each outcome has half the allowed parts. The chained outcome counts as one more part itself, which exceeds the
+    // limit.
     let parts = Outcome::complete().for_destinations(vec!["d"; FRAME_PARTS_MAX / 2]);
     for [first, second] in [bytes, [parts.clone(), parts]] {
         let (in_flight, inputs) = run([first, second, Outcome::complete()]);
@@ -172,7 +174,7 @@ async fn an_invalid_report_is_followed_by_a_retry_without_the_chain() {
 async fn the_lease_is_extended_on_time_for_the_running_stage_which_is_then_the_last() {
     let mut in_flight = taking(7);
     in_flight.finished().await;
-    // The extension is due 10 s after the assignment, and not after the beginning of b.
+    // The extension is due 10 s after the assignment arrived, not 10 s after stage b started.
     let waited = timeout(Duration::from_secs(4), in_flight.finished()).await;
     assert!(waited.is_err());
     let extends = in_flight.next_extends();

@@ -1,4 +1,4 @@
-//! A worker's reports, from the end of their handlers until a node has answered them.
+//! Tracks a worker's reports from the end of their handlers until a node has returned their results.
 
 use super::{Held, InFlightWork};
 use crate::worker::chain::StageOutcome;
@@ -9,16 +9,17 @@ use ordo_wire::v1::{Reason, WorkResult};
 use std::collections::VecDeque;
 use std::{iter, mem};
 
-/// A finished assignment's report, kept until it is answered.
+/// The report of a finished assignment, kept until a node has returned its result.
 pub(super) struct Report {
     pub(super) held: Held,
     pub(super) outcome: Outcome,
-    /// The outcomes of the chained stages that followed.
+    /// The outcomes of the chained stages that ran after the assigned one.
     pub(super) chain: Vec<StageOutcome>,
 }
 
 impl Report {
-    /// Turns an outcome that fits into no frame into a failure: it would end every stream it is sent on.
+    /// Creates a report. An outcome that is too large for any frame is replaced by a failed attempt, because it would
+    /// break every stream on which it was sent.
     pub(super) fn new(held: Held, outcome: Outcome) -> Self {
         let bytes = outcome.body_bytes();
         let parts = outcome.parts();
@@ -57,17 +58,17 @@ impl InFlightWork {
         !self.postponed.is_empty()
     }
 
-    /// Number of reports that no node has answered.
+    /// Returns the number of reports that have no final result yet: unsent, in flight or postponed.
     pub(in crate::worker) fn reports_open(&self) -> usize {
         self.outbox.len() + self.unanswered.len() + self.postponed.len()
     }
 
-    /// Returns true if nothing is held and every report is answered.
+    /// Returns true if no handler is running and every report has a result.
     pub(in crate::worker) fn is_clear(&self) -> bool {
         self.held.is_empty() && self.reports_open() == 0
     }
 
-    /// Adds the next reports to a frame; they then wait for their results.
+    /// Writes as many queued reports as fit into `frame`, and moves them to `unanswered` to await their results.
     pub(in crate::worker) fn next_reports(&mut self, frame: &mut Encoded) {
         let mut reports = 0;
         let mut bytes = 0;
@@ -106,7 +107,7 @@ impl InFlightWork {
         }
     }
 
-    /// Handles the result of the first unanswered report; returns false if there is none.
+    /// Handles the result of the oldest report in flight. Returns false if no report is in flight.
     pub(in crate::worker) fn on_result(&mut self, result: WorkResult) -> bool {
         let Some(report) = self.unanswered.pop_front() else {
             return false;
@@ -118,8 +119,8 @@ impl InFlightWork {
                 Counters::add(&self.counters.recorded, 1 + recorded);
                 Counters::add(&self.counters.stale, chained - recorded);
             }
-            // A stale or unknown message was settled by another worker; a quarantined one is assigned again after a
-            // repair.
+            // Drop the report. A stale or unknown message was settled by another worker, and a message of a quarantined
+            // interface is assigned again after the repair.
             Reason::Stale | Reason::UnknownMessage | Reason::Quarantined => {
                 Counters::add(&self.counters.stale, 1 + chained)
             }
@@ -135,14 +136,16 @@ impl InFlightWork {
         true
     }
 
-    /// Handles a report that will never be recorded. An invalid completion or deferral (too large, say) would otherwise
-    /// stay with this worker until its lease is over, and then come back again and again: reported as a retry, it counts
-    /// as an attempt, with a reason that an operator can read. A refusal is about the first outcome, so the retry has no
-    /// chain.
+    /// Handles a report that the node has refused permanently.
+    ///
+    /// An invalid completion or deferral, such as one that is too large, is reported again as a retry. The report then
+    /// counts as a failed attempt, with a reason that an operator can read. Otherwise the message would stay with this
+    /// worker until the lease expired, and then come back repeatedly. A refusal concerns the first outcome, so the
+    /// retry has no chained outcomes.
     fn on_refused(&mut self, report: Report, reason: Reason, text: &str) {
         Counters::count(&self.counters.refused);
         Counters::add(&self.counters.stale, report.chain.len());
-        // A denial is no fault of the message, and must not cost it an attempt.
+        // A permission denial is not the message's fault, and must not cost the message an attempt.
         let is_denied = reason == Reason::PermissionDenied;
         let reason = reason.as_str_name();
         let stage = &self.stages[report.held.stage].name;
@@ -159,12 +162,13 @@ impl InFlightWork {
         }
     }
 
-    /// Sends temporarily refused reports again.
+    /// Requeues the reports that got a transient refusal.
     pub(in crate::worker) fn resume_postponed(&mut self) {
         self.outbox.extend(self.postponed.drain(..));
     }
 
-    /// Handles the end of the stream: unanswered reports are sent again on the next one. At worst a repeat is stale.
+    /// Handles the end of the stream by requeuing all reports without a result for the next stream. Resending is safe,
+    /// because a duplicate report is refused as stale.
     pub(in crate::worker) fn stream_ended(&mut self) {
         let mut again: VecDeque<Report> = mem::take(&mut self.unanswered);
         again.extend(self.postponed.drain(..));
