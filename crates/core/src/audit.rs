@@ -167,7 +167,7 @@ impl AuditChain {
         let kept_hours = u64::from(self.retention_days) * u64::from(DAY_HOURS);
         let old = |day: &AuditDay| is_over(last_hour(day), kept_hours, now);
         let kept = self.days.len();
-        let days_min = usize::from(level < FeatureLevel::V7);
+        let days_min = usize::from(level < FeatureLevel::IDLE_RETENTION);
         while self.days.len() > days_min && self.days.front().is_some_and(old) {
             self.days.pop_front();
         }

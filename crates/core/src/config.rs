@@ -589,17 +589,17 @@ impl InterfaceConfig {
         let any = |has: fn(&DestinationConfig) -> bool| self.destinations.iter().any(has);
         #[rustfmt::skip]
         let settings = [
-            (3, "on_failure = hold key for a destination", any(|destination| destination.on_failure == OnFailure::HoldKey)),
-            (3, "max_losses for a destination", any(|destination| destination.max_losses > 0)),
-            (3, "halt_after_failures for a destination", any(|destination| destination.halt_after_failures > 0)),
-            (3, "a silence alarm", self.silence_ms > 0),
-            (4, "kept_headers", !self.kept_headers.is_empty()),
-            (4, "a chained stage", self.stages.iter().any(|stage| stage.chained)),
-            (5, "managed_by", !self.managed_by.is_empty()),
-            (5, "keep_original", self.keep_original),
-            (7, "keep_id_hours", self.keep_id_hours != id_hours()),
-            (8, "breaker_failures, which the safe preset sets,", self.breaker_failures > 0),
-            (FeatureLevel::FINAL_REJECTIONS.0, "on_reject = final", self.final_rejection_field().is_some()),
+            (FeatureLevel::DESTINATION_POLICIES, "on_failure = hold key for a destination", any(|destination| destination.on_failure == OnFailure::HoldKey)),
+            (FeatureLevel::DESTINATION_POLICIES, "max_losses for a destination", any(|destination| destination.max_losses > 0)),
+            (FeatureLevel::DESTINATION_POLICIES, "halt_after_failures for a destination", any(|destination| destination.halt_after_failures > 0)),
+            (FeatureLevel::ACTIVITY_TIMES, "a silence alarm", self.silence_ms > 0),
+            (FeatureLevel::KEPT_HEADERS, "kept_headers", !self.kept_headers.is_empty()),
+            (FeatureLevel::CHAINED_STAGES, "a chained stage", self.stages.iter().any(|stage| stage.chained)),
+            (FeatureLevel::MANAGED_BY, "managed_by", !self.managed_by.is_empty()),
+            (FeatureLevel::ORIGINALS, "keep_original", self.keep_original),
+            (FeatureLevel::STORED_IDS, "keep_id_hours", self.keep_id_hours != id_hours()),
+            (FeatureLevel::CIRCUIT_BREAKER, "breaker_failures, which the safe preset sets,", self.breaker_failures > 0),
+            (FeatureLevel::FINAL_REJECTIONS, "on_reject = final", self.final_rejection_field().is_some()),
         ];
         FeatureLevel::needed_by(settings)
     }

@@ -575,7 +575,7 @@ impl Interface {
                     kept.turn = highest_turn;
                 }
                 if config.destination_number(name) != Some(number) {
-                    if level >= FeatureLevel::V3 {
+                    if level >= FeatureLevel::DESTINATION_REMOVAL {
                         kept.remember_number(number, self.watermark, self.unkept_through());
                     }
                     kept.change_details(|details| details.since = self.watermark);

@@ -2,12 +2,15 @@
 //!
 //! During a rolling upgrade, nodes of two versions apply the same log and must reach the same state (guarantee 16). So
 //! apply follows the level in the state, not the version of the program.
+//!
+//! Code compares a level with the constant of a feature, such as [`FeatureLevel::STORED_IDS`]. Only the codecs of rows
+//! and log entries use the numbered constants.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A feature level. Every change to what apply does, to a row or to an entry belongs to one, and takes effect only when
-/// the cluster has been raised to it. Changes between two releases share a level.
+/// The number that selects a cluster's behavior. Every change to apply, to a row or to a log entry belongs to a level,
+/// and takes effect only when the cluster has been raised to that level. Changes between two releases share a level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FeatureLevel(pub u32);
 
@@ -35,6 +38,202 @@ impl FeatureLevel {
     /// The highest level that this version supports.
     pub const LATEST: Self = Self::V9;
 
+    /// Returns the level and the name of each setting in use. Each row of `settings` holds the level that a setting
+    /// needs, the setting's name, and whether the setting is in use.
+    pub(crate) fn needed_by(
+        settings: impl IntoIterator<Item = (Self, &'static str, bool)>,
+    ) -> impl Iterator<Item = (Self, &'static str)> {
+        settings
+            .into_iter()
+            .filter_map(|(level, name, is_used)| is_used.then_some((level, name)))
+    }
+}
+
+// The features, in the order of their levels.
+impl FeatureLevel {
+    /// Below this level, apply stores no search terms.
+    pub const STORED_SEARCH_TERMS: Self = Self::V2;
+    /// Below this level, apply stores no events for watches.
+    pub const STORED_WATCH_EVENTS: Self = Self::V2;
+    /// Below this level, an id can be forgotten while a copy or a correction of its message still depends on it.
+    pub const KNOWN_IDS_OF_COPIES: Self = Self::V2;
+    /// Below this level, a failed message records neither the time of its failure nor that an operator discarded it
+    /// before its release.
+    pub const FAILURE_DETAILS: Self = Self::V2;
+    /// Below this level, an interface's clock keeps running while the interface is paused.
+    pub const PAUSED_CLOCKS: Self = Self::V2;
+    /// Below this level, a destination does not record the sequence at which it got its number.
+    pub const DESTINATION_START: Self = Self::V2;
+    /// Below this level, an interface does not count consecutive failures.
+    pub const FAILURES_IN_A_ROW: Self = Self::V2;
+    /// Below this level, a producer session accepts any confirmation, keeps half of `dedup_messages` unconfirmed
+    /// responses, and forgets the expired ones all at once.
+    pub const SESSION_LIMITS: Self = Self::V2;
+
+    /// Below this level, the state stores no tokens, role grants or audit retention.
+    pub const ACCESS_CONTROL: Self = Self::V3;
+    /// Below this level, a destination cannot hold keys, and counts neither lost consumers nor consecutive failures.
+    pub const DESTINATION_POLICIES: Self = Self::V3;
+    /// Below this level, the audit row of a recorded action has no field for the interface.
+    pub const AUDIT_INTERFACES: Self = Self::V3;
+    /// Below this level, every audit row rewrites the row of the whole chain, instead of a small row with the chain's
+    /// head.
+    pub const AUDIT_HEAD_ROW: Self = Self::V3;
+    /// Below this level, a copy does not keep its payload for its own retention time.
+    pub const KEPT_BODIES_OF_COPIES: Self = Self::V3;
+    /// Below this level, the work of one command is not limited by a step budget.
+    pub const STEP_BUDGETS: Self = Self::V3;
+    /// Below this level, an interface records no times of its last accepted and delivered messages, and has no silence
+    /// alarm.
+    pub const ACTIVITY_TIMES: Self = Self::V3;
+    /// Below this level, the id of a message that an operator has given up is forgotten at the usual time, not a day
+    /// later.
+    pub const RETAINED_IDS: Self = Self::V3;
+    /// Below this level, a destination cannot be removed with its backlog, and removing or reordering destinations
+    /// deletes all kept payloads.
+    pub const DESTINATION_REMOVAL: Self = Self::V3;
+    /// Below this level, a message that would overtake an earlier one with its key moves to the tail when a stage sets
+    /// the key, instead of at its release.
+    pub const KEY_ORDER_AT_RELEASE: Self = Self::V3;
+    /// Below this level, a multipart order has no fingerprint, and cannot be begun again to correct a discarded
+    /// version.
+    pub const ORDER_CORRECTIONS: Self = Self::V3;
+    /// Below this level, a cluster cannot be restored, and so has no restore holds to release.
+    pub const RESTORES: Self = Self::V3;
+    /// Below this level, an operator cannot mark messages as received.
+    pub const MARK_RECEIVED: Self = Self::V3;
+    /// Below this level, dead letters that are redriven together are not sorted by their origins.
+    pub const REDRIVES_BY_ORIGIN: Self = Self::V3;
+    /// Below this level, the copy of a finished message has no key, so a resend can overtake a held message with that
+    /// key.
+    pub const KEYS_OF_COPIES: Self = Self::V3;
+    /// Below this level, a worker or consumer whose access has ended is charged with a loss like any other.
+    pub const EXCUSED_LOSSES: Self = Self::V3;
+    /// Below this level, an operator cannot end the wait of a delayed message.
+    pub const RETRY_DELAYED: Self = Self::V3;
+    /// Below this level, nodes do not compare hashes of their states.
+    pub const REPLICA_COMPARISON: Self = Self::V3;
+
+    /// Below this level, only the leader checks the feature level that a setting needs, and apply does not.
+    pub const SETTINGS_CHECKED_IN_APPLY: Self = Self::V4;
+    /// Below this level, a message's history lacks the delivery attempts that got no answer.
+    pub const UNANSWERED_ATTEMPTS: Self = Self::V4;
+    /// Below this level, recorded times never decrease, so after a leader's clock was fast they stand still until that
+    /// time.
+    pub const CLOCK_SET_BACK: Self = Self::V4;
+    /// Below this level, a search cannot find finished messages by their outcomes in the index.
+    pub const OUTCOME_INDEX: Self = Self::V4;
+    /// Below this level, the headers of an edit are not indexed.
+    pub const EDIT_INDEX: Self = Self::V4;
+    /// Below this level, an interface has no first sequence, and cannot be switched back or over.
+    pub const MIGRATION: Self = Self::V4;
+    /// Below this level, an operator cannot hold a destination.
+    pub const OPERATOR_HOLDS: Self = Self::V4;
+    /// Below this level, every stage needs an assignment and a report of its own.
+    pub const CHAINED_STAGES: Self = Self::V4;
+    /// Below this level, an interface has no `kept_headers`.
+    pub const KEPT_HEADERS: Self = Self::V4;
+    /// Below this level, trace headers count when two calls that finish a multipart order are compared.
+    pub const ORDER_TRACE_HEADERS: Self = Self::V4;
+    /// Below this level, a node does not report how long its peers have been silent.
+    pub const PEER_SILENCE: Self = Self::V4;
+
+    /// Below this level, the state does not record who decided a delivery, or what the receiver replied.
+    pub const SETTLEMENTS: Self = Self::V5;
+    /// Below this level, a late rejection is only a note in the message's history.
+    pub const LATE_REJECTIONS: Self = Self::V5;
+    /// Below this level, an interface keeps no originals, so a message cannot be reprocessed or redriven from its first
+    /// stage.
+    pub const ORIGINALS: Self = Self::V5;
+    /// Below this level, a bridge's lock does not record when it lost its holder.
+    pub const BRIDGE_LOCK_VACANCY: Self = Self::V5;
+    /// Below this level, a duplicate is recognized only if its headers are in the same order.
+    pub const UNORDERED_HEADER_DIGESTS: Self = Self::V5;
+    /// Below this level, a copy has no time of its own, and an interface does not track where the times of its messages
+    /// go backward.
+    pub const MESSAGE_TIMES: Self = Self::V5;
+    /// Below this level, a destination has at most one operator hold, which cannot be ended by its reason.
+    pub const HOLD_REASONS: Self = Self::V5;
+    /// Below this level, an interface has no `managed_by`.
+    pub const MANAGED_BY: Self = Self::V5;
+    /// Below this level, an interface cannot wait for its first sequence to be set.
+    pub const PENDING_FIRST_SEQUENCE: Self = Self::V5;
+
+    /// Below this level, there are no repairs with an id, and the state lacks the facts from which they are planned.
+    pub const REPAIRS: Self = Self::V6;
+    /// Below this level, a late rejection ends when a copy of its message is appended, instead of when the copy is
+    /// delivered.
+    pub const REJECTIONS_CLOSED_ON_DELIVERY: Self = Self::V6;
+    /// Below this level, a delivery note does not record where the receiver's code ends and its text begins.
+    pub const NOTE_CODE_LENGTH: Self = Self::V6;
+    /// Below this level, rejections that match no message are not counted.
+    pub const UNMATCHED_REJECTIONS: Self = Self::V6;
+    /// Below this level, the stages of an interface can change only when it is drained.
+    pub const LIVE_STAGE_CHANGES: Self = Self::V6;
+    /// Below this level, an update does not record how far back the stages and the expiry of records are known.
+    pub const UPDATE_HISTORY: Self = Self::V6;
+    /// Below this level, an update replaces an interface's whole configuration.
+    pub const UPDATE_MASKS: Self = Self::V6;
+    /// Below this level, a restore after a revert or a clone cannot set position holds.
+    pub const FORK_RESTORES: Self = Self::V6;
+
+    /// Below this level, an idle cluster records no time, and audit rows expire only when another row is written.
+    pub const IDLE_RETENTION: Self = Self::V7;
+    /// Below this level, the cluster does not keep how receivers reply, or which replies they owe.
+    pub const AWAITED_REPLIES: Self = Self::V7;
+    /// Below this level, the cluster does not detect a receiver that has lost acknowledged messages.
+    pub const RECEIVER_BEHIND: Self = Self::V7;
+    /// Below this level, reprocessing ignores a message's edits, and a copy keeps the key that a stage has set.
+    pub const REPROCESSED_EDITS: Self = Self::V7;
+    /// Below this level, a late rejection does not keep its message from expiring.
+    pub const KEPT_LATE_REJECTIONS: Self = Self::V7;
+    /// Below this level, a numbered producer's repeat of its last number is not compared with the contents of the first
+    /// message.
+    pub const PRODUCER_DIGESTS: Self = Self::V7;
+    /// Below this level, an id is known only while it is in memory, because ids are not stored and looked up.
+    pub const STORED_IDS: Self = Self::V7;
+    /// Below this level, a repair uses operator holds, is neither stored nor checked, and cannot redrive.
+    pub const CHECKED_REPAIRS: Self = Self::V7;
+    /// Below this level, a suspended stage does not name the message that may have caused the suspension.
+    pub const STAGE_SUSPECTS: Self = Self::V7;
+    /// Below this level, a repeated multipart order is not compared as a whole with the order's earlier versions.
+    pub const WHOLE_ORDER_COMPARISON: Self = Self::V7;
+    /// Below this level, the state store does not keep the lineage, by which two histories are told apart after the log
+    /// is purged.
+    pub const STORED_LINEAGE: Self = Self::V7;
+
+    /// Below this level, a relay's learned habits do not belong to the receiver's address, and the pace of replies,
+    /// implied replies and missing replies are not recorded.
+    pub const RECEIVER_HABITS: Self = Self::V8;
+    /// Below this level, there is no circuit breaker, and reports, answers and grants do not say which dependency they
+    /// concern.
+    pub const CIRCUIT_BREAKER: Self = Self::V8;
+    /// Below this level, only the position of the active consumer counts, and position stores are not checked in the
+    /// background.
+    pub const POSITION_CHECKS: Self = Self::V8;
+    /// Below this level, the attempt that reported a receiver's gap stays in the destination's list after delivery has
+    /// resumed.
+    pub const GAP_ATTEMPT_REMOVED: Self = Self::V8;
+    /// Below this level, a consumer cannot subscribe to all interfaces under a prefix.
+    pub const PREFIX_SUBSCRIPTIONS: Self = Self::V8;
+    /// Below this level, a removed destination leaves no placeholder, so removing it needs a drained interface without
+    /// dead letters.
+    pub const DESTINATION_PLACEHOLDERS: Self = Self::V8;
+    /// Below this level, a redrive repeats the later messages of its key even if it fails again.
+    pub const CONDITIONAL_REPEATS: Self = Self::V8;
+    /// Below this level, giving up a repair's failed copy always invalidates the repair's preview, even after the
+    /// check.
+    pub const WITHDRAWALS_AFTER_CHECK: Self = Self::V8;
+    /// Below this level, a deferral does not reset a message's attempts.
+    pub const DEFER_RESETS_ATTEMPTS: Self = Self::V8;
+    /// Below this level, messages cannot be selected by the time of processing or delivery, nor read as they entered
+    /// their stages.
+    pub const PROCESSING_TIME_FILTERS: Self = Self::V8;
+    /// Below this level, `ChangeInterfaces` cannot hold or resume deliveries.
+    pub const BATCHED_HOLDS: Self = Self::V8;
+    /// Below this level, the copy of a template does not get the template's operator holds.
+    pub const COPIED_OPERATOR_HOLDS: Self = Self::V8;
+
     /// Below this level, a circuit breaker counts every retry of a bad message as a sign of an outage, and the alarm for
     /// a failing dependency does not ask whether first tries fail, or on which interfaces.
     pub const CLEARED_FAILURES: Self = Self::V9;
@@ -48,15 +247,6 @@ impl FeatureLevel {
     pub const WITHDRAWN_WRITES: Self = Self::V9;
     /// Below this level, the copy of a template does not get the template's restore holds.
     pub const COPIED_RESTORE_HOLDS: Self = Self::V9;
-
-    /// Selects from a table of levels, settings and whether they are in use.
-    pub(crate) fn needed_by(
-        settings: impl IntoIterator<Item = (u32, &'static str, bool)>,
-    ) -> impl Iterator<Item = (Self, &'static str)> {
-        settings
-            .into_iter()
-            .filter_map(|(level, name, is_used)| is_used.then_some((Self(level), name)))
-    }
 }
 
 impl Default for FeatureLevel {

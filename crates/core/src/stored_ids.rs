@@ -64,7 +64,7 @@ impl InterfaceConfig {
     /// default turns this off, because such a setting asks for ids to be forgotten soon.
     #[must_use]
     pub fn stores_ids(&self, level: FeatureLevel) -> bool {
-        level >= FeatureLevel::V7 && self.dedup_messages >= DEDUP_MESSAGES_DEFAULT
+        level >= FeatureLevel::STORED_IDS && self.dedup_messages >= DEDUP_MESSAGES_DEFAULT
     }
 }
 

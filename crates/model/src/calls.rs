@@ -3,15 +3,17 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ordo_client::{Admin, CallError, Reason};
+use ordo_core::FeatureLevel;
 use ordo_wire::status::Failure;
-
-/// The lowest feature level at which `ChangeInterfaces` can hold and resume deliveries.
-const BATCH_LEVEL: u32 = 8;
 
 /// Returns true if `count` holds or resumes should be batched: there is more than one, and the cluster is known to
 /// support batches.
 pub(crate) async fn go_in_batches(admin: &Admin, count: usize) -> bool {
-    count > 1 && matches!(admin.has_level(BATCH_LEVEL).await, Ok(true))
+    count > 1
+        && matches!(
+            admin.has_level(FeatureLevel::BATCHED_HOLDS.0).await,
+            Ok(true)
+        )
 }
 
 /// Makes the calls `0..count`, at most `in_flight_max` at a time, and passes each index and result to `record`. Once

@@ -77,7 +77,7 @@ pub struct Options {
     pub reset_omitted: bool,
     /// True if the cluster is below feature level 3, where removing or reordering destinations deletes the retained
     /// payloads. See [`Options::for_cluster`].
-    pub is_below_level_3: bool,
+    pub renumbering_deletes_payloads: bool,
 }
 
 impl Options {
@@ -92,7 +92,8 @@ impl Options {
             let config = interface.config.as_ref();
             config.is_some_and(|config| config.keep_payload_hours > 0)
         });
-        self.is_below_level_3 = keeps_payloads && admin.cluster_status().await?.feature_level < 3;
+        self.renumbering_deletes_payloads = keeps_payloads
+            && admin.cluster_status().await?.feature_level < FeatureLevel::DESTINATION_REMOVAL.0;
         Ok(self)
     }
 }
@@ -281,7 +282,8 @@ impl ChangePlan {
         progress: &(dyn Fn(usize) + Sync),
     ) -> Result<Report, CallError> {
         let mut outcomes = Vec::with_capacity(self.steps.len());
-        let has_masks = !self.instances.is_empty() && admin.has_level(FeatureLevel::V6.0).await?;
+        let has_masks =
+            !self.instances.is_empty() && admin.has_level(FeatureLevel::UPDATE_MASKS.0).await?;
         for steps in self.steps.chunks(INTERFACE_CHANGES_MAX) {
             let changes: Vec<_> = steps.iter().map(|step| step.to_proto(has_masks)).collect();
             let instances = steps

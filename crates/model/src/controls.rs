@@ -4,6 +4,7 @@
 mod batches;
 mod newcomers;
 
+use ordo_core::FeatureLevel;
 use std::collections::BTreeMap;
 
 use ordo_client::proto::{self, ProblemKind};
@@ -20,11 +21,6 @@ use crate::destination::OperatorHold;
 use crate::names::Names;
 use crate::resume::{CALLS_MAX, FAILURES_MAX, PlanError, selected};
 use crate::{changes, instance, query};
-
-/// The lowest feature level that supports operator holds, first sequences and switching.
-const LEVEL: u32 = 4;
-/// The lowest feature level at which a destination can have several operator holds, one per reason.
-const LEVEL_OF_REASONS: u32 = 5;
 
 const HELD_OTHERWISE: &str = "held for another reason";
 
@@ -189,16 +185,17 @@ impl Control {
             return Ok(false);
         }
         let level = admin.cluster_status().await?.feature_level;
+        let needed = FeatureLevel::MIGRATION;
         // Switching over needs no check: below this feature level no interface can be switched back, so there is
         // nothing to do.
-        if level < LEVEL && *self != Self::SwitchOver {
+        if level < needed.0 && *self != Self::SwitchOver {
             let text = format!(
-                "operator holds, first sequences and switches need feature level {LEVEL}; upgrade all nodes, then run `ordo cluster \
+                "operator holds, first sequences and switches need feature level {needed}; upgrade all nodes, then run `ordo cluster \
                  level raise`"
             );
             return Err(refused(Failure::new(Reason::FeatureLevel, text)));
         }
-        Ok(level >= LEVEL_OF_REASONS)
+        Ok(level >= FeatureLevel::HOLD_REASONS.0)
     }
 }
 

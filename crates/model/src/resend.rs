@@ -138,8 +138,8 @@ pub struct RepairPlan {
     pub parts: Vec<Part>,
     /// Human-readable notes on messages that the search could not examine.
     notes: Vec<String>,
-    has_level_6: bool,
-    has_level_7: bool,
+    has_repairs: bool,
+    checks_repairs: bool,
 }
 
 /// One interface's part of a repair plan, and its progress.
@@ -161,13 +161,15 @@ pub struct Part {
 /// Returns true if the cluster stores repairs, checks their results, and can run a redrive as a repair (feature level
 /// 7).
 pub async fn has_checked_repairs(admin: &Admin) -> Result<bool, CallError> {
-    admin.has_level(FeatureLevel::V7.0).await
+    admin.has_level(FeatureLevel::CHECKED_REPAIRS.0).await
 }
 
 /// Returns true if the cluster has feature level 8, which adds selection by processing time and reading the contents
 /// with which a message entered its stages.
-pub async fn has_level_8(admin: &Admin) -> Result<bool, CallError> {
-    admin.has_level(FeatureLevel::V8.0).await
+pub async fn has_processing_time_filters(admin: &Admin) -> Result<bool, CallError> {
+    admin
+        .has_level(FeatureLevel::PROCESSING_TIME_FILTERS.0)
+        .await
 }
 
 /// Returns warnings about those of `sequences` that are outdated, for example canceled or replaced. It serves callers
@@ -262,7 +264,7 @@ impl RepairPlan {
     pub async fn for_warnings(admin: &Admin, selected: Vec<Selected>, repair: Repair) -> Self {
         let mut plan = Self {
             repair,
-            has_level_6: true,
+            has_repairs: true,
             ..Self::default()
         };
         // Use a short timeout. If the cluster is down, the caller's real request will report that after the usual
@@ -298,7 +300,7 @@ impl RepairPlan {
     /// Replans with `repeat_later` if the plan would deliver messages out of order within a key. Does nothing if a
     /// selected message has no key, because all later messages would then be repeated.
     pub async fn keep_order_of_keys(&mut self, admin: &Admin) -> Result<(), CallError> {
-        if !self.has_level_7
+        if !self.checks_repairs
             || self.repair.repeat_later
             || self.without_key() > 0
             || self.total(|counts| counts.out_of_order) == 0
@@ -371,7 +373,7 @@ impl RepairPlan {
         scope: &Filter,
         time_range: Option<(u64, u64)>,
     ) -> Result<(), CallError> {
-        if self.has_level_6 && self.identify(time_range).is_err() {
+        if self.has_repairs && self.identify(time_range).is_err() {
             let planned: BTreeSet<_> = self
                 .parts
                 .iter()
@@ -492,7 +494,7 @@ impl RepairPlan {
             .await?
         };
         let mut plan = Self {
-            has_level_6: true,
+            has_repairs: true,
             ..Self::default()
         };
         plan.add(admin, selected, RepairSelection::Unspecified)
@@ -501,8 +503,8 @@ impl RepairPlan {
     }
 
     async fn new(admin: &Admin, repair: Repair) -> Result<Self, CallError> {
-        let has_level_7 = has_checked_repairs(admin).await?;
-        if !has_level_7
+        let checks_repairs = has_checked_repairs(admin).await?;
+        if !checks_repairs
             && (repair.kind == RepairKind::Redrive
                 || repair.kind == RepairKind::Reprocess && repair.contents().is_some())
         {
@@ -511,8 +513,8 @@ impl RepairPlan {
         }
         Ok(Self {
             repair,
-            has_level_7,
-            has_level_6: has_level_7 || admin.has_repairs().await?,
+            checks_repairs,
+            has_repairs: checks_repairs || admin.has_repairs().await?,
             ..Self::default()
         })
     }
@@ -532,8 +534,8 @@ impl RepairPlan {
                 ..Part::default()
             })
             .collect();
-        let has_level_6 = self.has_level_6;
-        let planned = stream::iter(planning).map(|part| part.planned(admin, has_level_6));
+        let has_repairs = self.has_repairs;
+        let planned = stream::iter(planning).map(|part| part.planned(admin, has_repairs));
         let planned: Vec<_> = planned
             .buffer_unordered(INTERFACES_AT_ONCE)
             .try_collect()
@@ -621,7 +623,7 @@ impl RepairPlan {
 
     /// Returns true if the plan is idempotent: executing it again under the same id sends nothing twice.
     pub const fn can_be_continued(&self) -> bool {
-        self.has_level_6
+        self.has_repairs
     }
 
     /// Returns the number of interfaces on which the repair is not finished.
@@ -634,12 +636,12 @@ impl RepairPlan {
 }
 
 impl Part {
-    async fn planned(mut self, admin: &Admin, has_level_6: bool) -> Result<Self, CallError> {
+    async fn planned(mut self, admin: &Admin, has_repairs: bool) -> Result<Self, CallError> {
         let request = RepairMessagesRequest {
             dry_run: true,
             ..self.request.clone()
         };
-        let response = if has_level_6 {
+        let response = if has_repairs {
             admin.repair_messages(request).await
         } else {
             before_level_6::plan(admin, request).await

@@ -305,7 +305,7 @@ pub fn id_hours(config: &InterfaceConfig) -> u32 {
 pub async fn stores_ids(admin: &ordo_client::Admin, config: &InterfaceConfig) -> bool {
     config.dedup_messages >= limits::DEDUP_MESSAGES_DEFAULT
         && admin
-            .has_level(ordo_core::FeatureLevel::V7.0)
+            .has_level(ordo_core::FeatureLevel::STORED_IDS.0)
             .await
             .unwrap_or(false)
 }

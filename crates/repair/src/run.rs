@@ -52,13 +52,13 @@ pub async fn run(
     let has_contents = request::has_contents(&request) && !request.finish;
     let (snapshot, level) = reader.snapshot(&request.interface, false).await?;
     if !request.dry_run {
-        check_level(level, FeatureLevel::V6, "a repair with an id")?;
+        check_level(level, FeatureLevel::REPAIRS, "a repair with an id")?;
         if request.store
             || request.has_contents
             || !request.key.is_empty()
             || request.kind() == RepairKind::Redrive
         {
-            check_level(level, FeatureLevel::V7, "this kind of repair")?;
+            check_level(level, FeatureLevel::CHECKED_REPAIRS, "this kind of repair")?;
         }
     }
     if snapshot.repairs.open.abandoned.as_ref() == Some(&request.id) {
@@ -106,7 +106,7 @@ pub async fn run(
     let mut repair = RepairCall {
         reader,
         operator,
-        is_stored_part: level >= FeatureLevel::V7 && request.interfaces > 1,
+        is_stored_part: level >= FeatureLevel::CHECKED_REPAIRS && request.interfaces > 1,
         request,
         edit,
         snapshot,

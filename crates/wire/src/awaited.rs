@@ -51,7 +51,8 @@ pub fn habits_to_proto(
     v1::ReceiverHabits {
         answers_unasked: awaited.answers_unasked.then_some(true),
         replies_later: awaited.replies_later.then_some(true),
-        receiver_hash: (level >= FeatureLevel::V8).then_some(awaited.extension.receiver_hash),
+        receiver_hash: (level >= FeatureLevel::RECEIVER_HABITS)
+            .then_some(awaited.extension.receiver_hash),
         is_answering_set: habits.is_answering_set.then_some(true),
         is_replying_set: habits.is_replying_set.then_some(true),
         replies_at_listener: habits.replies_at_listener.then_some(true),
@@ -142,7 +143,7 @@ pub fn changes_from_proto(changes: v1::ReplyChanges, level: FeatureLevel) -> Rep
         answers_unasked: habits.answers_unasked,
         replies_later: habits.replies_later,
         abandoned_through: Sequence(changes.abandoned_through),
-        extension: if level >= FeatureLevel::V8 {
+        extension: if level >= FeatureLevel::RECEIVER_HABITS {
             extension
         } else {
             ReplyChangesExtension::default()

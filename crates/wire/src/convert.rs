@@ -5,8 +5,8 @@ use crate::v1::{self, FailureAction, SkipReason};
 use bytes::Bytes;
 pub use ordo_core::AuditHash;
 use ordo_core::{
-    AuditRow, ConfigError, DestinationConfig, FailCause, Header, InterfaceConfig, MessageKey,
-    OnFailure, OnReject, StageConfig, Status, WallTime, limits,
+    AuditRow, ConfigError, DestinationConfig, FailCause, FeatureLevel, Header, InterfaceConfig,
+    MessageKey, OnFailure, OnReject, StageConfig, Status, WallTime, limits,
 };
 
 pub use ordo_core::{TRACE_HEADERS, digest};
@@ -136,11 +136,10 @@ pub fn interface_config_from_proto(
 /// Returns the highest feature level that a configuration needs, and the name of the setting that needs it; `None` if
 /// level 2 is enough.
 #[must_use]
-pub fn needed_level(config: &v1::InterfaceConfig) -> Option<(u32, &'static str)> {
-    let (level, setting) = config_from_proto(config.clone(), Zero::Zero)
+pub fn needed_level(config: &v1::InterfaceConfig) -> Option<(FeatureLevel, &'static str)> {
+    config_from_proto(config.clone(), Zero::Zero)
         .needed_levels()
-        .last()?;
-    Some((level.0, setting))
+        .last()
 }
 
 fn on_reject_from_proto(on_reject: Option<i32>) -> OnReject {

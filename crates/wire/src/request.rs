@@ -196,7 +196,10 @@ pub fn ingest_of(
     let ingest = Ingest {
         interface,
         message_id,
-        digest: match (supplied, level >= ordo_core::FeatureLevel::V5) {
+        digest: match (
+            supplied,
+            level >= ordo_core::FeatureLevel::UNORDERED_HEADER_DIGESTS,
+        ) {
             (Some(digest), true) => {
                 ordo_core::supplied_in_any_order(digest, &message.payload, &headers)
             }

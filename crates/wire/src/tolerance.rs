@@ -418,7 +418,8 @@ fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
 /// version before 0.3, which does not report this.
 fn is_silent(from: &Status, to: u64, proof: Proof) -> bool {
     let silent_ms = entry(from, to).and_then(|node| node.silent_ms);
-    from.feature_level_max >= FeatureLevel::V4.0 && silent_ms.is_none_or(|ms| ms > proof.age_ms)
+    from.feature_level_max >= FeatureLevel::PEER_SILENCE.0
+        && silent_ms.is_none_or(|ms| ms > proof.age_ms)
 }
 
 /// Returns the entry for the member `node_id` in a node's status.

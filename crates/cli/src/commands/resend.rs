@@ -12,8 +12,8 @@ use ordo_client::{Admin, Reason};
 use ordo_model::ORDER_UNKNOWN;
 use ordo_model::browse::Filter;
 use ordo_model::resend::{
-    PlainResend, Repair, RepairPlan, Selected, has_level_8, last_edited_for, newest_version,
-    time_range_of,
+    PlainResend, Repair, RepairPlan, Selected, has_processing_time_filters, last_edited_for,
+    newest_version, time_range_of,
 };
 use serde_json::json;
 
@@ -260,7 +260,7 @@ async fn edited(
 ) -> Result<MessageEdit> {
     let part = if !args.reprocess {
         MessagePart::Unspecified
-    } else if has_level_8(admin).await? {
+    } else if has_processing_time_filters(admin).await? {
         MessagePart::BeforeStages
     } else {
         MessagePart::Original

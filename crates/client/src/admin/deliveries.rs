@@ -5,6 +5,7 @@ use super::call::{Kind, present};
 use super::levels::before_version_0_4;
 use crate::bounded_reason;
 use crate::error::CallError;
+use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
     AwaitingMessages, DestinationState, DismissRejectionsRequest, DismissRejectionsResponse,
     FindAwaitedRepliesRequest, MarkReceivedRequest, NoteDeliveryRequest, NoteOversizedRequest,
@@ -122,13 +123,16 @@ impl Admin {
         request: DismissRejectionsRequest,
     ) -> Result<DismissRejectionsResponse, CallError> {
         if request.overdue {
-            self.require_level(super::levels::LEVEL_7, "dismissing overdue replies")
+            self.require_level(FeatureLevel::AWAITED_REPLIES, "dismissing overdue replies")
                 .await?;
         }
         if request.unmatched > 0 {
             // An older node would ignore `unmatched`, and dismiss all late rejections instead.
-            self.require_level(super::levels::LEVEL_6, "dismissing unmatched rejections")
-                .await?;
+            self.require_level(
+                FeatureLevel::UNMATCHED_REJECTIONS,
+                "dismissing unmatched rejections",
+            )
+            .await?;
         }
         let response = self.call(Kind::Change, request).await;
         response.map_err(before_version_0_4("dismissing a rejection", None))

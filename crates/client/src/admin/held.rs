@@ -3,6 +3,7 @@
 use super::Admin;
 use super::call::Kind;
 use crate::error::CallError;
+use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
     Held, ListHeldRequest, ListHeldResponse, ReleaseInterfacesRequest, ReleaseInterfacesResponse,
     ResolveKeyRequest, ResolveKeyResponse, ResolveMessageRequest, ResolveMessageResponse,
@@ -97,8 +98,11 @@ impl Admin {
     ) -> Result<ResolveKeyResponse, CallError> {
         self.check_edit(request.edit.as_ref()).await?;
         if !request.destination.is_empty() {
-            self.check_level("resolving a key for a destination")
-                .await?;
+            self.require_level(
+                FeatureLevel::DESTINATION_POLICIES,
+                "resolving a key for a destination",
+            )
+            .await?;
         }
         self.call(Kind::Change, request).await
     }

@@ -3,27 +3,13 @@
 use super::Admin;
 use super::call::Kind;
 use crate::error::{CallError, Refusal};
+use ordo_wire::FeatureLevel;
 use ordo_wire::convert::needed_level;
 use ordo_wire::v1::{
     CreateInterfaceRequest, ListInterfacesRequest, MessageEdit, RaiseFeatureLevelRequest,
     RaiseFeatureLevelResponse, UpdateInterfaceRequest,
 };
 use tonic::Code;
-
-/// The feature level that adds the destination settings `hold key`, `max_losses` and `halt_after_failures`.
-const DESTINATION_POLICIES_LEVEL: u32 = 3;
-/// The feature level that adds operator holds, first sequences, switching back, kept headers and chained stages.
-pub(super) const LEVEL_4: u32 = 4;
-/// The feature level that adds originals, receivers' replies, `managed_by`, pending first sequences, and one operator
-/// hold per reason.
-pub(super) const LEVEL_5: u32 = 5;
-/// The feature level that adds unmatched rejections (those that match no message), live changes of stages, and update
-/// masks.
-pub(super) const LEVEL_6: u32 = 6;
-/// The feature level that adds tracking of the replies that a destination awaits from its receiver.
-pub(super) const LEVEL_7: u32 = 7;
-/// The feature level that adds selecting messages by the time of their processing or delivery.
-pub(super) const LEVEL_8: u32 = 8;
 
 impl Admin {
     /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone. The call is
@@ -36,26 +22,24 @@ impl Admin {
         self.call(Kind::Repeatable, request).await
     }
 
-    /// Fails unless the cluster has `DESTINATION_POLICIES_LEVEL`, naming `feature` in the error. The client must check
-    /// this, because a leader of version 0.1 would silently ignore the feature's fields.
-    pub(super) async fn check_level(&self, feature: &str) -> Result<(), CallError> {
-        self.require_level(DESTINATION_POLICIES_LEVEL, feature)
-            .await
-    }
-
     /// Fails if `edit` starts from the message's original and the cluster is below [`LEVEL_5`]. Nodes before version
     /// 0.4 would store an empty payload instead.
     pub(super) async fn check_edit(&self, edit: Option<&MessageEdit>) -> Result<(), CallError> {
         if edit.is_some_and(|edit| edit.from_original) {
-            self.require_level(LEVEL_5, "starting from the original")
+            self.require_level(FeatureLevel::ORIGINALS, "starting from the original")
                 .await
         } else {
             Ok(())
         }
     }
 
-    pub(super) async fn require_level(&self, level: u32, feature: &str) -> Result<(), CallError> {
-        if self.has_level(level).await? {
+    /// Refuses `feature` while the cluster is below `level`. An older leader would ignore the feature's fields.
+    pub(super) async fn require_level(
+        &self,
+        level: FeatureLevel,
+        feature: &str,
+    ) -> Result<(), CallError> {
+        if self.has_level(level.0).await? {
             Ok(())
         } else {
             Err(needs_level(level, feature))
@@ -85,7 +69,7 @@ impl Admin {
     }
 }
 
-fn needs_level(level: u32, feature: &str) -> CallError {
+fn needs_level(level: FeatureLevel, feature: &str) -> CallError {
     let text = format!(
         "{feature} needs feature level {level}; upgrade all nodes, then run `ordo cluster level raise`"
     );
@@ -93,11 +77,13 @@ fn needs_level(level: u32, feature: &str) -> CallError {
     CallError::Refused(Box::new(refusal))
 }
 
-/// Returns an error mapper for calls added with [`LEVEL_4`]. It turns an older node's `Unimplemented` into the error
-/// that `feature` needs that level.
-pub(super) fn on_older_nodes(feature: &str) -> impl FnOnce(CallError) -> CallError {
+/// Words the error of a node that lacks a call like the refusal of a cluster below `level`.
+pub(super) fn on_older_nodes(
+    level: FeatureLevel,
+    feature: &str,
+) -> impl FnOnce(CallError) -> CallError {
     move |error| match error.refusal().code {
-        Code::Unimplemented => needs_level(LEVEL_4, feature),
+        Code::Unimplemented => needs_level(level, feature),
         _ => error,
     }
 }
@@ -130,17 +116,18 @@ pub(super) fn before_version_0_4(
 
 /// The feature level that a request needs, and the name of the field that needs it; `None` if any level will do. An
 /// older leader would silently ignore that field.
-pub(super) type Needed = Option<(u32, &'static str)>;
+pub(super) type Needed = Option<(FeatureLevel, &'static str)>;
 
 pub(super) fn needed_to_create(request: &CreateInterfaceRequest) -> Needed {
     let all = [
         request
             .held
-            .then_some((LEVEL_4, "creating an interface held")),
-        (request.first_sequence > 1).then_some((LEVEL_4, "first_sequence")),
-        request
-            .first_sequence_pending
-            .then_some((LEVEL_5, "a pending first sequence")),
+            .then_some((FeatureLevel::OPERATOR_HOLDS, "creating an interface held")),
+        (request.first_sequence > 1).then_some((FeatureLevel::MIGRATION, "first_sequence")),
+        request.first_sequence_pending.then_some((
+            FeatureLevel::PENDING_FIRST_SEQUENCE,
+            "a pending first sequence",
+        )),
         request.config.as_ref().and_then(needed_level),
     ];
     all.into_iter()
@@ -155,8 +142,10 @@ pub(super) fn needed_to_update(request: &UpdateInterfaceRequest) -> Needed {
         request
             .update_mask
             .as_ref()
-            .map(|_| (LEVEL_6, "update_mask")),
-        request.live.then_some((LEVEL_6, "a live change of stages")),
+            .map(|_| (FeatureLevel::UPDATE_MASKS, "update_mask")),
+        request
+            .live
+            .then_some((FeatureLevel::LIVE_STAGE_CHANGES, "a live change of stages")),
     ];
     all.into_iter().flatten().max_by_key(|(level, _)| *level)
 }

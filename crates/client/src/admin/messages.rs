@@ -5,6 +5,7 @@ use super::call::{Kind, present};
 use super::levels::before_version_0_4;
 use crate::bytes_of;
 use crate::error::CallError;
+use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
     AccountForMessagesRequest, AccountForMessagesResponse, CancelMessageRequest,
     CancelMessageResponse, EndRepairRequest, EndRepairResponse, FindMessagesRequest,
@@ -122,7 +123,7 @@ impl Admin {
         request: RepairMessagesRequest,
     ) -> Result<RepairMessagesResponse, CallError> {
         if request.has_contents || !request.key.is_empty() {
-            self.require_level(super::levels::LEVEL_7, "this kind of edit")
+            self.require_level(FeatureLevel::CHECKED_REPAIRS, "this kind of edit")
                 .await?;
         }
         let admin = self.clone().timeout(self.timeout.saturating_mul(6));
@@ -157,7 +158,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn has_repairs(&self) -> Result<bool, CallError> {
-        self.has_level(super::levels::LEVEL_6).await
+        self.has_level(FeatureLevel::REPAIRS.0).await
     }
 
     /// Sends the originals of finished messages through the stages again, as new sequences at the tail in order of

@@ -2,8 +2,9 @@
 
 use super::Admin;
 use super::call::{Kind, present};
-use super::levels::{LEVEL_5, on_older_nodes};
+use super::levels::on_older_nodes;
 use crate::error::CallError;
+use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
     EndDeliveryHoldRequest, EndDeliveryHoldResponse, EndedHold, GetOwnershipRequest,
     GetOwnershipResponse, HoldDeliveryRequest, HoldDeliveryResponse, Interface, OwnershipQuery,
@@ -29,7 +30,10 @@ impl Admin {
             reason: reason.to_owned(),
         };
         let called = self.call(Kind::Change, request);
-        called.await.map_err(on_older_nodes("an operator hold"))
+        called.await.map_err(on_older_nodes(
+            FeatureLevel::OPERATOR_HOLDS,
+            "an operator hold",
+        ))
     }
 
     /// Ends all operator holds of a destination, or of all the interface's destinations if `destination` is empty.
@@ -51,7 +55,10 @@ impl Admin {
             reason: None,
         };
         let called = self.call(Kind::Change, request);
-        called.await.map_err(on_older_nodes("an operator hold"))
+        called.await.map_err(on_older_nodes(
+            FeatureLevel::OPERATOR_HOLDS,
+            "an operator hold",
+        ))
     }
 
     /// Like [`Admin::end_delivery_hold`], but ends only the holds with exactly this `reason`.
@@ -65,7 +72,7 @@ impl Admin {
         turn: Option<u32>,
         reason: &str,
     ) -> Result<EndDeliveryHoldResponse, CallError> {
-        if self.has_level(LEVEL_5).await? {
+        if self.has_level(FeatureLevel::HOLD_REASONS.0).await? {
             let request = EndDeliveryHoldRequest {
                 interface: interface.to_owned(),
                 destination: destination.to_owned(),
@@ -116,7 +123,9 @@ impl Admin {
             first_sequence,
         };
         let called = self.call(Kind::Change, request);
-        let response = called.await.map_err(on_older_nodes("first_sequence"))?;
+        let response = called
+            .await
+            .map_err(on_older_nodes(FeatureLevel::MIGRATION, "first_sequence"))?;
         present(response.interface)
     }
 
@@ -136,7 +145,10 @@ impl Admin {
             forwarding,
         };
         let called = self.call(Kind::Change, request);
-        let switching = on_older_nodes("switching an interface back or over");
+        let switching = on_older_nodes(
+            FeatureLevel::MIGRATION,
+            "switching an interface back or over",
+        );
         called.await.map_err(switching)
     }
 
@@ -153,7 +165,9 @@ impl Admin {
         let count = interfaces.len();
         let request = GetOwnershipRequest { interfaces };
         let called = self.call(Kind::Read, request);
-        let response = called.await.map_err(on_older_nodes("reading ownership"))?;
+        let response = called
+            .await
+            .map_err(on_older_nodes(FeatureLevel::MIGRATION, "reading ownership"))?;
         present(Some(response).filter(|response| response.interfaces.len() == count))
     }
 }

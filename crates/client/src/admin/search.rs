@@ -2,9 +2,8 @@
 
 use super::Admin;
 use super::call::{Check, Kind, needs_version};
-use super::levels::{LEVEL_5, LEVEL_8, before_version_0_4, needs_version_0_4};
+use super::levels::{before_version_0_4, needs_version_0_4};
 use crate::error::CallError;
-use ordo_wire::reason_id;
 use ordo_wire::status::Failure;
 use ordo_wire::unary::Rpc;
 use ordo_wire::v1::{
@@ -15,6 +14,7 @@ use ordo_wire::v1::{
     SearchMessagesRequest, SearchMessagesResponse, SummarizeDeadLettersRequest,
     SummarizeDeadLettersResponse,
 };
+use ordo_wire::{FeatureLevel, reason_id};
 use tonic::{Code, Status};
 
 const REMEDY: &str = "upgrade the cluster first";
@@ -84,13 +84,17 @@ impl Admin {
                 .as_ref()
                 .is_some_and(|filter| filter.in_original)
         {
-            self.require_level(LEVEL_5, "searching originals").await?;
+            self.require_level(FeatureLevel::ORIGINALS, "searching originals")
+                .await?;
         }
         // Nodes before version 0.7 would ignore the filters on processing and delivery time.
         if request.cursor.is_empty() && request.processed_from_ms.max(request.delivered_from_ms) > 0
         {
-            self.require_level(LEVEL_8, "selecting by the time of processing or delivery")
-                .await?;
+            self.require_level(
+                FeatureLevel::PROCESSING_TIME_FILTERS,
+                "selecting by the time of processing or delivery",
+            )
+            .await?;
         }
         let is_of_reply = matches!(
             request.outcome(),

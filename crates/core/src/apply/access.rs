@@ -24,7 +24,7 @@ const TIME_MS_MAX: u64 = 253_402_300_799_000;
 impl CommandContext<'_> {
     pub(super) fn change_access(&mut self, command: ChangeAccess) -> Result<Reply, Refusal> {
         let feature = "changing tokens, roles or the audit retention";
-        self.check_level(FeatureLevel::V3, feature)?;
+        self.check_level(FeatureLevel::ACCESS_CONTROL, feature)?;
         let now = command.now;
         let changed = match command.change {
             AccessChange::CreateToken {

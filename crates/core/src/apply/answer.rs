@@ -257,7 +257,7 @@ impl InterfaceContext<'_> {
     }
 
     pub(super) fn set_failures_in_a_row(&mut self, number: DestinationNumber, failures: u32) {
-        if self.level >= FeatureLevel::V3 {
+        if self.level >= FeatureLevel::DESTINATION_POLICIES {
             self.destination(number)
                 .change_details(|details| details.extension.failures_in_a_row = failures);
         }
@@ -287,7 +287,7 @@ impl InterfaceContext<'_> {
     pub(super) fn note_attempts(&mut self, number: DestinationNumber) {
         let interface = &*self.interface;
         let destination = &interface.destinations[usize::from(number.0)];
-        if destination.tries.is_empty() || self.level < FeatureLevel::V4 {
+        if destination.tries.is_empty() || self.level < FeatureLevel::UNANSWERED_ATTEMPTS {
             return;
         }
         let head = destination.checkpoint.next();

@@ -74,7 +74,7 @@ impl CommandContext<'_> {
             actor: command.actor,
             why: command.why,
             action: command.action,
-            interface: if self.level >= FeatureLevel::V3 {
+            interface: if self.level >= FeatureLevel::AUDIT_INTERFACES {
                 command.interface
             } else {
                 String::new()
@@ -111,7 +111,7 @@ impl CommandContext<'_> {
     /// Removes the audit rows that have outlived the retention period. Does nothing below feature level 7, where rows
     /// expire only when a new row is written.
     pub(super) fn expire_audit_rows(&mut self) {
-        if self.level >= FeatureLevel::V7 && self.forget_audit_rows() {
+        if self.level >= FeatureLevel::IDLE_RETENTION && self.forget_audit_rows() {
             self.save_audit_chain(true);
         }
     }
@@ -135,7 +135,7 @@ impl CommandContext<'_> {
         let state = &mut *self.state;
         // Use the state's feature level, not the entry's. On load, an `AuditHead` row overrides the head in the
         // `AuditChain` row, so once written it must always be kept up to date.
-        let has_head = state.level >= FeatureLevel::V3;
+        let has_head = state.level >= FeatureLevel::AUDIT_HEAD_ROW;
         if days_changed || has_forgotten || !has_head {
             let chain = Row::AuditChain(Box::new(state.audit.clone()));
             state.mutations.push(Mutation::Put(Key::AuditChain, chain));

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 
 impl CommandContext<'_> {
     pub(super) fn track_replies(&mut self, command: &TrackReplies) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V7, "tracking replies")?;
+        self.check_level(FeatureLevel::AWAITED_REPLIES, "tracking replies")?;
         let mut context = self.interface(command.interface)?;
         let destination = context.known_destination(command.destination)?;
         let checkpoint = destination.checkpoint;
@@ -31,11 +31,11 @@ impl CommandContext<'_> {
         let unowed_max =
             (UNOWED_REPLIES_MAX / context.interfaces.max(1)).clamp(1, OWED_REPLIES_MAX);
         let changes = &command.changes;
-        let is_level_8 = context.level >= FeatureLevel::V8;
+        let has_receiver_habits = context.level >= FeatureLevel::RECEIVER_HABITS;
         let next_by = now.after_ms(changes.extension.next_within_ms.into());
         let mut pace = None;
         context.change_awaited(command.destination, |awaited| {
-            if is_level_8 {
+            if has_receiver_habits {
                 let owed = changes
                     .closed
                     .iter()
@@ -76,7 +76,7 @@ impl CommandContext<'_> {
     }
 
     pub(super) fn dismiss_overdue(&mut self, command: &DismissOverdue) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V7, "dismissing overdue replies")?;
+        self.check_level(FeatureLevel::AWAITED_REPLIES, "dismissing overdue replies")?;
         let mut context = self.interface(command.interface)?;
         context.known_destination(command.destination)?;
         let destination = &context.interface.destinations[usize::from(command.destination.0)];

@@ -41,7 +41,7 @@ impl InterfaceContext<'_> {
     /// Records the last real message up to `through` as the destination's `last_acknowledged`, against which a
     /// receiver's position is compared to detect lost messages. Must be called before the checkpoint moves.
     pub(super) fn note_acknowledged(&mut self, number: DestinationNumber, through: Sequence) {
-        if self.level >= FeatureLevel::V7
+        if self.level >= FeatureLevel::RECEIVER_BEHIND
             && let Some(last) = self.last_message_through(number, through, 2 * PASSED_AT_ONCE)
         {
             self.destination(number).last_acknowledged = last;
@@ -223,7 +223,7 @@ impl InterfaceContext<'_> {
     }
 
     fn deliver_after_gap(&mut self, number: DestinationNumber) {
-        if self.level >= FeatureLevel::V8 {
+        if self.level >= FeatureLevel::GAP_ATTEMPT_REMOVED {
             // Remove the try that reported the gap, or the status would mistake it for an ongoing outage.
             self.destination(number)
                 .change_details(|details| drop(details.tries.pop()));

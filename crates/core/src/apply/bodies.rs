@@ -98,7 +98,7 @@ impl InterfaceContext<'_> {
     /// Retains the bodies that a finished copy shares with its origin, so that payload retention counts from the copy's
     /// `sequence` instead of from the origin.
     pub(super) fn keep_body(&mut self, sequence: Sequence, slot: &Slot) {
-        if self.level < FeatureLevel::V3 {
+        if self.level < FeatureLevel::KEPT_BODIES_OF_COPIES {
             return;
         }
         let origin = slot.origin();
@@ -132,7 +132,7 @@ impl InterfaceContext<'_> {
         for edits in 0..=edits {
             let body = BodyId::of(origin).edited(edits);
             self.delete_body(body, ALL_ROWS);
-            if edits > 0 && self.level >= FeatureLevel::V7 {
+            if edits > 0 && self.level >= FeatureLevel::REPROCESSED_EDITS {
                 self.delete_body(body.original(), 0);
             }
         }
@@ -191,7 +191,7 @@ impl InterfaceContext<'_> {
         through: Sequence,
         mut ascending: impl Iterator<Item = Sequence>,
     ) -> Sequence {
-        if self.level < FeatureLevel::V3 {
+        if self.level < FeatureLevel::STEP_BUDGETS {
             return through;
         }
         let mut before = ascending

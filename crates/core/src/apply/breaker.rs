@@ -46,7 +46,7 @@ const fn earlier_tries(attempts: u32, excused_at: Option<ClusterTime>) -> Earlie
 
 impl InterfaceContext<'_> {
     fn feeds_breakers(&self) -> bool {
-        self.level >= FeatureLevel::V8
+        self.level >= FeatureLevel::CIRCUIT_BREAKER
     }
 
     fn clears_failures(&self) -> bool {

@@ -74,7 +74,7 @@ impl InterfaceContext<'_> {
             .iter()
             .filter(|outcome| outcome.kind == WatchKind::Delivered);
         let delivered = delivered.count() as u64;
-        if delivered > 0 && self.level >= FeatureLevel::V3 {
+        if delivered > 0 && self.level >= FeatureLevel::ACTIVITY_TIMES {
             self.interface.activity.delivered_at = self.clock.wall_time;
         }
         self.close_replaced_rejections(number, &outcomes);
@@ -93,7 +93,7 @@ impl InterfaceContext<'_> {
     /// Closes a destination's late rejection of a message if `outcomes` shows that a later copy of that message has
     /// been delivered there. Does nothing below feature level 6.
     fn close_replaced_rejections(&mut self, number: DestinationNumber, outcomes: &[WatchEvent]) {
-        if self.level < FeatureLevel::V6
+        if self.level < FeatureLevel::REJECTIONS_CLOSED_ON_DELIVERY
             || self.destination(number).extension.replies.late.is_empty()
         {
             return;
@@ -211,7 +211,7 @@ impl InterfaceContext<'_> {
                 self.keep_body(sequence, &slot);
             }
         } else if self.interface.bodies_forgotten_through.next() == sequence
-            || self.level < FeatureLevel::V3
+            || self.level < FeatureLevel::KEPT_BODIES_OF_COPIES
         {
             self.interface.bodies_forgotten_through = sequence;
         }
@@ -249,7 +249,7 @@ impl InterfaceContext<'_> {
             details: slot.details,
             header_rows: slot.header_rows,
             unlisted: match self.interface.destinations.len() {
-                _ if self.level < FeatureLevel::V5 => Unlisted::NotRecorded,
+                _ if self.level < FeatureLevel::SETTLEMENTS => Unlisted::NotRecorded,
                 1 => Unlisted::Acknowledged,
                 _ => Unlisted::Unknown,
             },

@@ -197,7 +197,7 @@ impl InterfaceContext<'_> {
             place,
             format!("as sequence {copy}"),
         );
-        if self.level >= FeatureLevel::V6 {
+        if self.level >= FeatureLevel::REPAIRS {
             row.copy = copy;
         }
         self.put_event(sequence, row);

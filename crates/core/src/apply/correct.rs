@@ -112,7 +112,9 @@ impl InterfaceContext<'_> {
     /// The sent id no longer resolves to the derived id, so a replay of the producer's last number would otherwise not
     /// get its original response.
     fn keep_numbered(&mut self, correction: Variant) {
-        if correction.message_id == correction.sent_as || self.level == FeatureLevel::V1 {
+        if correction.message_id == correction.sent_as
+            || self.level < FeatureLevel::KNOWN_IDS_OF_COPIES
+        {
             return;
         }
         let producers = self.interface.producers.iter();

@@ -150,7 +150,7 @@ impl InterfaceContext<'_> {
             self.interface.rare.redrives += 1;
             let offset = self.interface.incarnation.derived_id_offset();
             let message_id = old.derived(offset.wrapping_add(self.interface.redrives));
-            let known = if self.level == FeatureLevel::V1 {
+            let known = if self.level < FeatureLevel::KNOWN_IDS_OF_COPIES {
                 self.interface.sequence_of(message_id)
             } else {
                 self.interface.newest_of(message_id)
@@ -203,8 +203,8 @@ impl InterfaceContext<'_> {
         else {
             return self.broken(UNFINISHED);
         };
-        let is_level_5 = self.level >= FeatureLevel::V5;
-        let goes_back = is_level_5
+        let has_originals = self.level >= FeatureLevel::ORIGINALS;
+        let goes_back = has_originals
             && (dead_letter.stage != slot.stage
                 || dead_letter.stage_times.len() < slot.stage_times().len());
         let stage_list = dead_letter
@@ -213,7 +213,7 @@ impl InterfaceContext<'_> {
             .map_or(0, |details| details.stage_list);
         // The message may have no stage left to run: either it restarts from its original on an interface that no
         // longer has stages, or it failed after the last stage because its destinations were removed.
-        let is_ready = (stage_list > 0 || self.level >= FeatureLevel::V8)
+        let is_ready = (stage_list > 0 || self.level >= FeatureLevel::DESTINATION_PLACEHOLDERS)
             && dead_letter.stage == self.interface.end_of_stages();
         let outages = self.interface.outages_over(dead_letter.stage);
         self.interface.change_made(key.sequence, |slot| {
@@ -235,7 +235,7 @@ impl InterfaceContext<'_> {
             }
             // Take the defer state from the dead letter, where a redrive from the original has cleared it.
             if let Some((own, kept)) = slot.details.as_mut().zip(dead_letter.details)
-                && is_level_5
+                && has_originals
             {
                 own.defer_state = kept.defer_state;
             }
@@ -263,7 +263,7 @@ impl InterfaceContext<'_> {
             return self.broken(UNFINISHED);
         };
         slot.status = Status::Failed(failure.cause);
-        if level >= FeatureLevel::V2 {
+        if level >= FeatureLevel::FAILURE_DETAILS {
             slot.details_mut().failed_at_ms = time_ms;
         }
         let attempts = u32::from(slot.attempts);

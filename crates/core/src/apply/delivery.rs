@@ -71,23 +71,23 @@ impl CommandContext<'_> {
         }
         let place = context.interface.destination_name(number).to_owned();
         let said = note_text(&command.code, &command.text);
-        let is_rejection = command.is_rejection && context.level >= FeatureLevel::V5;
+        let is_rejection = command.is_rejection && context.level >= FeatureLevel::LATE_REJECTIONS;
         let (event, kind) = if is_rejection {
             (EventKind::RejectedLate, ReplyKind::Rejected)
         } else {
             (EventKind::Noted, ReplyKind::Accepted)
         };
-        if context.level >= FeatureLevel::V5 {
+        if context.level >= FeatureLevel::LATE_REJECTIONS {
             context.reply_came_late(number, sequence, is_rejection.then_some(&*said));
         }
-        if is_rejection && context.level >= FeatureLevel::V7 {
+        if is_rejection && context.level >= FeatureLevel::KEPT_LATE_REJECTIONS {
             context.keep_rejected(number, sequence, command.origin);
         }
         if let Some(reply) = command.reply {
             context.keep_reply(number, sequence, kind, *reply);
         }
         let mut row = EventRow::new(event, context.clock.wall_time, place, said);
-        if context.level >= FeatureLevel::V6 {
+        if context.level >= FeatureLevel::NOTE_CODE_LENGTH {
             row.code_bytes = u16::try_from(command.code.len()).unwrap_or(0);
         }
         context.put_event(sequence, row);
@@ -95,7 +95,10 @@ impl CommandContext<'_> {
     }
 
     pub(super) fn count_unmatched(&mut self, command: &CountUnmatched) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V6, "counting unmatched rejections")?;
+        self.check_level(
+            FeatureLevel::UNMATCHED_REJECTIONS,
+            "counting unmatched rejections",
+        )?;
         let mut context = self.interface(command.interface)?;
         context.known_destination(command.destination)?;
         let now = context.clock.wall_time;
@@ -123,7 +126,10 @@ impl CommandContext<'_> {
         &mut self,
         command: &DismissUnmatched,
     ) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V6, "dismissing unmatched rejections")?;
+        self.check_level(
+            FeatureLevel::UNMATCHED_REJECTIONS,
+            "dismissing unmatched rejections",
+        )?;
         let mut context = self.interface(command.interface)?;
         let destination = context.known_destination(command.destination)?;
         let before = destination.extension.replies.unmatched_rejections();

@@ -48,7 +48,9 @@ impl InterfaceContext<'_> {
         for key in keys {
             let dead_letter = self.idle_dead_letter(*key)?;
             self.discard_one(*key, &dead_letter);
-            if key.is_in_place(self.interface.watermark) && self.level >= FeatureLevel::V2 {
+            if key.is_in_place(self.interface.watermark)
+                && self.level >= FeatureLevel::FAILURE_DETAILS
+            {
                 self.mark_given_up(key.sequence, GivenUp::Discarded);
             }
         }
@@ -81,7 +83,7 @@ impl InterfaceContext<'_> {
     /// Keeps a message's id known to deduplication for a day after the message was discarded, canceled or finally
     /// rejected, however long ago it finished. Otherwise a producer's replay could bring the message back.
     pub(super) fn retain_id(&mut self, origin: Sequence) {
-        if self.level < FeatureLevel::V3 {
+        if self.level < FeatureLevel::RETAINED_IDS {
             return;
         }
         let Some(mut variant) = self.interface.variant_of(origin) else {

@@ -60,7 +60,9 @@ impl State {
         // ran ahead would falsify all timestamps until real time caught up. After the entry, the state returns to the
         // latest time ever seen, because point-in-time restore relies on that value.
         let latest = self.clock.wall_time;
-        if level >= FeatureLevel::V4 && latest.0 - entry.wall_time.0 > CLOCK_TOLERANCE_MS {
+        if level >= FeatureLevel::CLOCK_SET_BACK
+            && latest.0 - entry.wall_time.0 > CLOCK_TOLERANCE_MS
+        {
             self.clock.wall_time = entry.wall_time;
         }
         let mut context = CommandContext {

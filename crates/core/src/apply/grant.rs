@@ -59,7 +59,7 @@ impl CommandContext<'_> {
     /// Compares a position that a receiver has stored with the destination's state. Holds the destination if the
     /// receiver has lost acknowledged messages, or is ahead of the cluster after a restore.
     pub(super) fn present_position(&mut self, command: PresentPosition) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V8, "presenting a position")?;
+        self.check_level(FeatureLevel::POSITION_CHECKS, "presenting a position")?;
         let PresentPosition {
             destination: number,
             incarnation,
@@ -100,7 +100,10 @@ impl CommandContext<'_> {
         &mut self,
         GrantPrefix { key, owner }: GrantPrefix,
     ) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V8, "subscribing to a prefix")?;
+        self.check_level(
+            FeatureLevel::PREFIX_SUBSCRIPTIONS,
+            "subscribing to a prefix",
+        )?;
         match &owner {
             Some(owner) => self.state.prefix_owners.insert(key.clone(), owner.clone()),
             None => self.state.prefix_owners.remove(&key),
@@ -117,14 +120,16 @@ impl CommandContext<'_> {
             && let Some(holder) = context.destination(number).holder.take()
         {
             context.destination_changed(number);
-            if context.level >= FeatureLevel::V5 && context.interface.is_bridge_lock() {
+            if context.level >= FeatureLevel::BRIDGE_LOCK_VACANCY
+                && context.interface.is_bridge_lock()
+            {
                 let now = context.clock.wall_time;
                 context
                     .destination(number)
                     .change_details(|details| details.extension.vacant_since = now);
             }
             if let Some(head) = command.lost
-                && context.level >= FeatureLevel::V3
+                && context.level >= FeatureLevel::DESTINATION_POLICIES
             {
                 context.lose_consumer(number, head, &holder, command.excused);
             }

@@ -38,8 +38,8 @@ impl CommandContext<'_> {
         let sent_as = command.message_id;
         let mut corrects = None;
         let mut sent = context.interface.sent(sent_as, command.digest);
-        if sent != Sent::New && context.level >= FeatureLevel::V5 {
-            sent = context.sent_below_level_5(command).unwrap_or(sent);
+        if sent != Sent::New && context.level >= FeatureLevel::UNORDERED_HEADER_DIGESTS {
+            sent = context.sent_with_ordered_headers(command).unwrap_or(sent);
         }
         if let Lookup::Found(sequence) = command.lookup {
             // Use the stored message's own id, which for a correction differs from the id sent. A numbered producer's
@@ -106,7 +106,7 @@ impl CommandContext<'_> {
 impl InterfaceContext<'_> {
     /// Detects a duplicate of a message accepted below feature level 5, when digests still depended on the order of the
     /// headers. On a match, replaces the command's digest with the old-style digest and returns the lookup result.
-    fn sent_below_level_5(&self, command: &mut Ingest) -> Option<Sent> {
+    fn sent_with_ordered_headers(&self, command: &mut Ingest) -> Option<Sent> {
         if command.headers.is_sorted_by_key(|header| &header.name) {
             return None;
         }
@@ -248,7 +248,7 @@ impl InterfaceContext<'_> {
                 last: number,
                 message_id,
                 sequence,
-                digest: if self.level >= FeatureLevel::V7 {
+                digest: if self.level >= FeatureLevel::PRODUCER_DIGESTS {
                     digest
                 } else {
                     None
@@ -272,11 +272,11 @@ impl InterfaceContext<'_> {
         let id = self.interface.id;
         let terms = self.terms_of(command);
         self.index(sequence, terms);
-        if self.level >= FeatureLevel::V5 {
+        if self.level >= FeatureLevel::MESSAGE_TIMES {
             self.interface
                 .note_message_time(sequence, self.clock.wall_time, false);
         }
-        if self.level >= FeatureLevel::V3 {
+        if self.level >= FeatureLevel::ACTIVITY_TIMES {
             self.interface.activity.accepted_at = self.clock.wall_time;
         }
         let count = command.headers.len();
@@ -374,7 +374,7 @@ impl InterfaceContext<'_> {
         let origin = slot.origin();
         let mut terms = Vec::new();
         if origin != sequence {
-            if self.level >= FeatureLevel::V5 {
+            if self.level >= FeatureLevel::MESSAGE_TIMES {
                 slot.details_mut().made_at = self.clock.wall_time;
                 interface.note_message_time(sequence, self.clock.wall_time, true);
             }
@@ -397,7 +397,7 @@ impl InterfaceContext<'_> {
         interface.index_id(message_id, sequence);
         interface.dirty.appended += 1;
         interface.dirty.touched = sequence;
-        if origin != sequence && self.level >= FeatureLevel::V2 {
+        if origin != sequence && self.level >= FeatureLevel::KNOWN_IDS_OF_COPIES {
             self.keep_known(origin);
             self.index(sequence, terms);
         }

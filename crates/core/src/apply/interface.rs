@@ -25,7 +25,7 @@ impl CommandContext<'_> {
         needed: impl Iterator<Item = (FeatureLevel, &'static str)>,
     ) -> Result<(), Refusal> {
         needed
-            .filter(|(level, _)| *level > FeatureLevel::V3)
+            .filter(|(level, _)| *level >= FeatureLevel::SETTINGS_CHECKED_IN_APPLY)
             .try_for_each(|(level, setting)| self.check_level(level, setting))
     }
 
@@ -61,7 +61,7 @@ impl CommandContext<'_> {
                 template.is_held() && self.level >= FeatureLevel::COPIED_RESTORE_HOLDS
             })
             .and_then(|template| template.restored.clone());
-        if interface.config.paused && self.level >= FeatureLevel::V2 {
+        if interface.config.paused && self.level >= FeatureLevel::PAUSED_CLOCKS {
             interface.clock.stop(self.state.clock.cluster_time.0);
         }
         interface.touch_config();
@@ -88,7 +88,7 @@ impl CommandContext<'_> {
     ) -> Result<Reply, Refusal> {
         self.check_settings(command.config.needed_levels())?;
         if command.live {
-            self.check_level(FeatureLevel::V6, "a live change of stages")?;
+            self.check_level(FeatureLevel::LIVE_STAGE_CHANGES, "a live change of stages")?;
         }
         let mut context = self.interface(command.interface)?;
         let level = context.level;
@@ -109,7 +109,7 @@ impl CommandContext<'_> {
                 return Ok(Reply::Discarding { left });
             }
         }
-        if level >= FeatureLevel::V6 {
+        if level >= FeatureLevel::UPDATE_HISTORY {
             context
                 .interface
                 .note_update(&command, context.clock.wall_time);
@@ -135,7 +135,7 @@ impl CommandContext<'_> {
         let renumbers = !context.interface.keeps_destinations(&command.config);
         // Records refer to destinations by number, and below level 3 renumbering is not tracked. Delete the kept
         // payloads, so that a resend cannot go to the wrong destination.
-        if context.level < FeatureLevel::V3 && (ends_keeping || renumbers) {
+        if context.level < FeatureLevel::DESTINATION_REMOVAL && (ends_keeping || renumbers) {
             context.forget_bodies(context.interface.finished_through());
         }
         let drops_numbers = renumbers || removed != DestinationSet::NONE;
@@ -167,12 +167,12 @@ impl CommandContext<'_> {
         for number in unscreened {
             context.interface.screen_from_watermark(number);
         }
-        if context.level >= FeatureLevel::V3 {
+        if context.level >= FeatureLevel::DESTINATION_REMOVAL {
             // Some messages may have been waiting only for a destination that is now removed, and can finish.
             context.finish();
             context.forget_unkept_bodies();
         }
-        if context.level == FeatureLevel::V1 {
+        if context.level < FeatureLevel::DESTINATION_START {
             // Level 1 did not record `since`. Reset it to match any node that applied this entry with a level 1
             // version.
             for destination in &mut context.interface.destinations {
@@ -265,8 +265,7 @@ impl InterfaceContext<'_> {
     pub(super) fn set_paused(&mut self, paused: bool) {
         let now = self.clock.cluster_time.0;
         if paused || self.interface.is_delivery_held() {
-            if self.level == FeatureLevel::V1 {
-            } else {
+            if self.level >= FeatureLevel::PAUSED_CLOCKS {
                 self.interface.clock.stop(now)
             }
         } else {
@@ -276,7 +275,10 @@ impl InterfaceContext<'_> {
 
     /// Starts the silence alarm's timer if the interface now expects messages and previously did not.
     pub(super) fn start_silence_alarm(&mut self, was_expecting: bool) {
-        if !was_expecting && self.interface.expects_messages() && self.level >= FeatureLevel::V3 {
+        if !was_expecting
+            && self.interface.expects_messages()
+            && self.level >= FeatureLevel::ACTIVITY_TIMES
+        {
             self.interface.activity.expecting_since = self.clock.wall_time;
         }
     }

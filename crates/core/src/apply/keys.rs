@@ -146,7 +146,10 @@ impl InterfaceContext<'_> {
             if hold_key && let Some(key) = slot.key().cloned() {
                 self.hold_key(None, key, sequence);
             }
-        } else if hold_key && self.level >= FeatureLevel::V3 && interface.overtakes(slot) {
+        } else if hold_key
+            && self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE
+            && interface.overtakes(slot)
+        {
             let block = self.block(None, vec![sequence])?;
             self.reenter(block);
         }
@@ -273,7 +276,7 @@ impl InterfaceContext<'_> {
     /// message that is left out to the tail when the watermark reaches that message.
     fn unreleased_of(&self, key: &MessageKey) -> Vec<Sequence> {
         let rules = self.rules;
-        let (looked_at, most) = if self.level >= FeatureLevel::V3 {
+        let (looked_at, most) = if self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE {
             (STEPS_PER_ENTRY as usize, PARKED_MAX)
         } else {
             (usize::MAX, usize::MAX)
@@ -297,7 +300,10 @@ impl InterfaceContext<'_> {
         let Some(slot) = interface.slot(assigned.sequence) else {
             return Ok(Vec::new());
         };
-        if self.level >= FeatureLevel::V3 || !interface.config.hold_key || slot.key() == Some(key) {
+        if self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE
+            || !interface.config.hold_key
+            || slot.key() == Some(key)
+        {
             return Ok(Vec::new());
         }
         // Only a copy, such as a redrive, can have an earlier origin than a message ahead of it in the queue. Searching

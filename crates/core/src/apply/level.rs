@@ -13,16 +13,20 @@ impl CommandContext<'_> {
     /// ignored.
     pub(super) fn raise_level(&mut self, command: RaiseLevel) -> Reply {
         if command.level > self.state.level {
-            if self.state.level < FeatureLevel::V4 && command.level >= FeatureLevel::V4 {
+            if self.state.level < FeatureLevel::OUTCOME_INDEX
+                && command.level >= FeatureLevel::OUTCOME_INDEX
+            {
                 let row = Row::OutcomesIndexedAfter(self.state.clock.cluster_time);
                 self.state
                     .mutations
                     .push(Mutation::Put(Key::OutcomesIndexedAfter, row));
             }
-            if self.state.level < FeatureLevel::V6 && command.level >= FeatureLevel::V6 {
+            if self.state.level < FeatureLevel::REPAIRS && command.level >= FeatureLevel::REPAIRS {
                 self.note_unknown_keys();
             }
-            if self.state.level < FeatureLevel::V7 && command.level >= FeatureLevel::V7 {
+            if self.state.level < FeatureLevel::CHECKED_REPAIRS
+                && command.level >= FeatureLevel::CHECKED_REPAIRS
+            {
                 self.convert_repair_holds();
             }
             self.state.level = command.level;

@@ -17,7 +17,7 @@ impl CommandContext<'_> {
         &mut self,
         command: SetFirstSequence,
     ) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V4, "first_sequence")?;
+        self.check_level(FeatureLevel::MIGRATION, "first_sequence")?;
         let mut context = self.interface(command.interface)?;
         let interface = command.interface;
         let first = command.first_sequence;
@@ -40,7 +40,10 @@ impl CommandContext<'_> {
     }
 
     pub(super) fn set_forwarding(&mut self, command: SetForwarding) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V4, "switching an interface back or over")?;
+        self.check_level(
+            FeatureLevel::MIGRATION,
+            "switching an interface back or over",
+        )?;
         let interface = command.interface;
         let reason = self.hold_reason("switched over");
         let mut context = self.interface(interface)?;

@@ -14,7 +14,7 @@ use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
     pub(super) fn hold_delivery(&mut self, command: &HoldDelivery) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V4, "an operator hold")?;
+        self.check_level(FeatureLevel::OPERATOR_HOLDS, "an operator hold")?;
         let mut context = self.interface(command.interface)?;
         if let Some(number) = command.destination {
             context.known_destination(number)?;
@@ -26,9 +26,9 @@ impl CommandContext<'_> {
     }
 
     pub(super) fn end_delivery_hold(&mut self, command: EndDeliveryHold) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V4, "an operator hold")?;
+        self.check_level(FeatureLevel::OPERATOR_HOLDS, "an operator hold")?;
         if command.reason.is_some() {
-            self.check_level(FeatureLevel::V5, "ending a hold by its reason")?;
+            self.check_level(FeatureLevel::HOLD_REASONS, "ending a hold by its reason")?;
         }
         let mut context = self.interface(command.interface)?;
         if let Some(number) = command.destination {
@@ -37,7 +37,7 @@ impl CommandContext<'_> {
         let reason = command.reason.as_deref();
         if context.interface.repairs.unfinished.is_some()
             && reason.is_none_or(|reason| {
-                context.level < FeatureLevel::V7 && reason == REPAIR_HOLD_REASON
+                context.level < FeatureLevel::CHECKED_REPAIRS && reason == REPAIR_HOLD_REASON
             })
         {
             return Err(Refusal::RepairUnfinished);
@@ -48,7 +48,7 @@ impl CommandContext<'_> {
     /// Returns the reason for an operator hold that a command sets as a side effect: the operator's stated reason for
     /// the command, or else `default`.
     pub(super) fn hold_reason(&self, default: &str) -> String {
-        if self.why.is_empty() || self.level < FeatureLevel::V5 {
+        if self.why.is_empty() || self.level < FeatureLevel::HOLD_REASONS {
             default.to_owned()
         } else {
             self.why[..self.why.floor_char_boundary(HOLD_REASON_BYTES_MAX)].to_owned()
@@ -72,7 +72,7 @@ impl InterfaceContext<'_> {
             let mut holds = self.destination(number).extension.operator_holds.clone();
             if holds
                 .iter()
-                .any(|hold| hold.reason == reason || self.level < FeatureLevel::V5)
+                .any(|hold| hold.reason == reason || self.level < FeatureLevel::HOLD_REASONS)
             {
                 continue;
             }

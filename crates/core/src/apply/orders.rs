@@ -22,8 +22,8 @@ impl CommandContext<'_> {
     pub(super) fn begin_order(&mut self, command: BeginOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let order = command.order;
-        let corrects =
-            context.level >= FeatureLevel::V3 && context.interface.may_be_corrected(order);
+        let corrects = context.level >= FeatureLevel::ORDER_CORRECTIONS
+            && context.interface.may_be_corrected(order);
         if !corrects
             && !command.reopens
             && let Some(sequence) = context.finished_as(order)
@@ -156,7 +156,7 @@ impl CommandContext<'_> {
         let Reply::Ingested { sequence, .. } = reply else {
             return Ok(reply);
         };
-        if context.level >= FeatureLevel::V3 {
+        if context.level >= FeatureLevel::ORDER_CORRECTIONS {
             let row = Row::Fingerprint(command.fingerprint);
             context.put(Key::Fingerprint(command.interface, sequence), row);
         }

@@ -14,7 +14,7 @@ use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
     pub(super) fn mark_received(&mut self, command: MarkReceived) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V3, "marking messages as received")?;
+        self.check_level(FeatureLevel::MARK_RECEIVED, "marking messages as received")?;
         let mut context = self.interface(command.interface)?;
         let number = command.destination;
         let through = command.through;

@@ -32,7 +32,7 @@ impl CommandContext<'_> {
         let (in_place, at_the_tail): (Vec<_>, Vec<_>) = keys.into_iter().partition(in_place);
         context.check_capacity(at_the_tail.len())?;
         let mut block = context.block_of_dead_letters(at_the_tail.into_iter())?;
-        let by_origin = context.level >= FeatureLevel::V3;
+        let by_origin = context.level >= FeatureLevel::REDRIVES_BY_ORIGIN;
         if by_origin {
             let rules = context.rules;
             block.sort_by_key(|entry| rules.place_in_block(entry.origin, entry.sequence));
@@ -57,7 +57,7 @@ impl CommandContext<'_> {
         for message in &command.messages {
             let interface = &*context.interface;
             let follows_held = |scope| {
-                let key = if context.level >= FeatureLevel::V3 {
+                let key = if context.level >= FeatureLevel::KEYS_OF_COPIES {
                     message.key.as_ref()
                 } else {
                     None
@@ -90,7 +90,7 @@ impl CommandContext<'_> {
     ///
     /// Unlike `resend`, this function does not refuse a message whose key is held. The hold parks the copy later.
     pub(super) fn reprocess(&mut self, command: &mut Reprocess) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V5, "reprocessing")?;
+        self.check_level(FeatureLevel::ORIGINALS, "reprocessing")?;
         let mut context = self.interface(command.interface)?;
         let destinations = command.destinations;
         let mut block = std::mem::take(&mut command.messages);
@@ -158,7 +158,7 @@ impl InterfaceContext<'_> {
             if is_new_original {
                 self.keep_original_of_edit(contents.body, payload);
                 details.note_edit(contents.body.edits(), EditStart::FirstStage);
-            } else if !is_original && self.level >= FeatureLevel::V7 {
+            } else if !is_original && self.level >= FeatureLevel::REPROCESSED_EDITS {
                 details.note_edit(contents.body.edits(), EditStart::Delivery);
             }
             if is_new_original || !is_original {
@@ -212,7 +212,7 @@ impl InterfaceContext<'_> {
         destinations: DestinationSet,
         messages: impl Iterator<Item = &'a ResendMessage>,
     ) {
-        if self.level < FeatureLevel::V6 {
+        if self.level < FeatureLevel::REJECTIONS_CLOSED_ON_DELIVERY {
             let sequences: BTreeSet<_> = messages.map(|message| message.sequence).collect();
             for number in destinations.numbers() {
                 self.close_rejections(number, false, &sequences);
@@ -263,7 +263,7 @@ impl InterfaceContext<'_> {
     ) -> Slot {
         let details = Details {
             resend_of: Some(message.sequence),
-            key: if self.level >= FeatureLevel::V3 {
+            key: if self.level >= FeatureLevel::KEYS_OF_COPIES {
                 message.key.clone()
             } else {
                 None
@@ -277,7 +277,7 @@ impl InterfaceContext<'_> {
         Slot {
             message_id,
             digest: message.digest,
-            accepted_at: if self.level >= FeatureLevel::V5 {
+            accepted_at: if self.level >= FeatureLevel::MESSAGE_TIMES {
                 self.clock.wall_time
             } else {
                 message.accepted_at

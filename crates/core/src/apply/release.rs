@@ -57,7 +57,7 @@ impl InterfaceContext<'_> {
     /// Appending a ready message triggers a release, and from feature level 3 on a release may append messages itself.
     /// This function therefore postpones the release until `append` has returned.
     pub(super) fn as_one_block<T>(&mut self, append: impl FnOnce(&mut Self) -> T) -> T {
-        if self.level < FeatureLevel::V3 || self.defers_release {
+        if self.level < FeatureLevel::KEY_ORDER_AT_RELEASE || self.defers_release {
             return append(self);
         }
         self.defers_release = true;
@@ -120,7 +120,7 @@ impl InterfaceContext<'_> {
         let status = slot.status;
         let given_up = slot.given_up();
         interface.failures_in_a_row = match (status, given_up) {
-            _ if self.level == FeatureLevel::V1 => 0,
+            _ if self.level < FeatureLevel::FAILURES_IN_A_ROW => 0,
             (Status::Failed(_), None | Some(GivenUp::ByTime)) => interface.failures_in_a_row + 1,
             _ => 0,
         };

@@ -63,7 +63,7 @@ impl InterfaceContext<'_> {
         };
         // Ignore a `received` at or beyond this message's own sequence. Such a response came from an earlier interface
         // with the same name.
-        if received < sequence || self.level == FeatureLevel::V1 {
+        if received < sequence || self.level < FeatureLevel::SESSION_LIMITS {
             session.received = session.received.max(received);
         }
         let now_received = session
@@ -139,7 +139,7 @@ impl InterfaceContext<'_> {
         };
         session.unreceived.push_back((sequence, unreceived));
         let dedup_messages = self.interface.config.dedup_messages;
-        let unreceived_max = if self.level == FeatureLevel::V1 {
+        let unreceived_max = if self.level < FeatureLevel::SESSION_LIMITS {
             (dedup_messages as usize / 2).max(1)
         } else {
             unanswered_max(dedup_messages)
@@ -198,7 +198,7 @@ impl InterfaceContext<'_> {
                 is_over(unreceived.hour, DEDUP_HOURS, now)
             };
             let old = session.unreceived.partition_point(old);
-            let old = if self.level == FeatureLevel::V1 {
+            let old = if self.level < FeatureLevel::SESSION_LIMITS {
                 old
             } else {
                 old.min(FORGOTTEN_AT_ONCE - gone.len())

@@ -43,7 +43,7 @@ impl CommandContext<'_> {
         &mut self,
         command: &mut RepairMessages,
     ) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V6, "a repair with an id")?;
+        self.check_level(FeatureLevel::REPAIRS, "a repair with an id")?;
         let mut context = self.interface(command.interface)?;
         let mut progress = context.check_repair(command)?;
         let mut changes = std::mem::take(&mut command.changes);
@@ -56,7 +56,7 @@ impl CommandContext<'_> {
         }
         let ids = changes.iter().map(|(_, change)| context.id_for(change));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
-        if context.level >= FeatureLevel::V7 {
+        if context.level >= FeatureLevel::CHECKED_REPAIRS {
             context.take_over_holds();
         } else if matches!(command.part, RepairPart::Begin(_)) {
             context.add_operator_holds(None, REPAIR_HOLD_REASON)?;
@@ -67,7 +67,8 @@ impl CommandContext<'_> {
             let mut runs_stages = false;
             // Link repeats to their redrives only in the repair's first batch of changes. A later command does not know
             // what the earlier commands have redriven.
-            let is_first = context.level >= FeatureLevel::V8 && progress.messages == 0;
+            let is_first =
+                context.level >= FeatureLevel::CONDITIONAL_REPEATS && progress.messages == 0;
             let mut redrives = Redrives::default();
             for ((origin, change), message_id) in changes.into_iter().zip(ids) {
                 progress.through_origin = origin;
@@ -101,7 +102,7 @@ impl CommandContext<'_> {
                 runs_stages |= sequence > began_after
                     && appended.is_some_and(|slot| slot.status == Status::Pending);
             }
-            if runs_stages && context.level >= FeatureLevel::V7 {
+            if runs_stages && context.level >= FeatureLevel::CHECKED_REPAIRS {
                 context.check_copies(began_after.next(), context.interface.last_sequence);
             }
             context.record_repair(&command.part, progress.clone(), began_after);
@@ -317,7 +318,7 @@ impl InterfaceContext<'_> {
         progress: RepairProgress,
         began_after: Sequence,
     ) {
-        if self.level < FeatureLevel::V7 && matches!(part, RepairPart::End { .. }) {
+        if self.level < FeatureLevel::CHECKED_REPAIRS && matches!(part, RepairPart::End { .. }) {
             self.end_operator_holds(None, Some(REPAIR_HOLD_REASON));
         }
         let late = self
@@ -351,7 +352,7 @@ impl InterfaceContext<'_> {
                     .drain(..repairs.finished.len().saturating_sub(REPAIRS_REMEMBERED));
             }
         });
-        if self.level >= FeatureLevel::V7 {
+        if self.level >= FeatureLevel::CHECKED_REPAIRS {
             self.update_repair_holds();
         }
     }
@@ -359,7 +360,7 @@ impl InterfaceContext<'_> {
     /// Sets `stages_set_keys` the first time that a stage changes a message's key. From then on the planner assumes
     /// that any message in a stage may still get another key.
     pub(super) fn note_key_of_stage(&mut self, sequence: Sequence, key: &MessageKey) {
-        if self.level >= FeatureLevel::V6
+        if self.level >= FeatureLevel::REPAIRS
             && !self.interface.repairs.stages_set_keys
             && self
                 .interface
@@ -374,7 +375,7 @@ impl InterfaceContext<'_> {
     /// destination's list can hold. The unlisted ones get no dismissal event in their histories, so the repair planner
     /// compares their times with this time instead.
     pub(super) fn note_dismissal_of_all(&mut self, number: DestinationNumber) {
-        if self.level >= FeatureLevel::V6
+        if self.level >= FeatureLevel::REPAIRS
             && self.destination(number).extension.replies.late_unlisted > 0
         {
             let name = self.interface.destination_name(number).to_owned();

@@ -52,7 +52,7 @@ impl CommandContext<'_> {
 
     pub(super) fn manage_repair(&mut self, command: &ManageRepair) -> Result<Reply, Refusal> {
         self.check_level(
-            FeatureLevel::V7,
+            FeatureLevel::CHECKED_REPAIRS,
             "storing, abandoning or accepting a repair",
         )?;
         let mut context = self.interface(command.interface)?;
@@ -181,7 +181,7 @@ impl InterfaceContext<'_> {
     /// failure, so giving the copy up changes nothing for any destination.
     pub(super) fn note_withdrawal(&mut self, at: DeadLetterKey) {
         let failed = self.interface.dead_letters.get(at);
-        if self.level >= FeatureLevel::V8
+        if self.level >= FeatureLevel::WITHDRAWALS_AFTER_CHECK
             && at.destination.is_none()
             && failed.is_some_and(|dead_letter| !dead_letter.parked)
             && self.interface.repairs.open.check.is_none()

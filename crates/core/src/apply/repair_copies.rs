@@ -114,7 +114,7 @@ impl InterfaceContext<'_> {
             EventKind::Resent
         };
         let mut slot = self.copy_of(&copy.source, message_id, destinations);
-        if self.level >= FeatureLevel::V7 {
+        if self.level >= FeatureLevel::CHECKED_REPAIRS {
             slot.details_mut()
                 .lineage
                 .get_or_insert_default()
@@ -226,7 +226,7 @@ impl InterfaceContext<'_> {
             && destination.checkpoint.next() == sequence
         {
             slot.set_contents(edited);
-            if self.level >= FeatureLevel::V7 {
+            if self.level >= FeatureLevel::REPROCESSED_EDITS {
                 slot.details_mut()
                     .note_edit(edited.body.edits(), EditStart::Delivery);
             }

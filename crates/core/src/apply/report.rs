@@ -46,7 +46,7 @@ impl CommandContext<'_> {
             turn: command.turn,
             source: command.source,
         };
-        if !command.chain.is_empty() && context.level >= FeatureLevel::V4 {
+        if !command.chain.is_empty() && context.level >= FeatureLevel::CHAINED_STAGES {
             return context.report_chain(assigned, &mut command.outcome, &mut command.chain);
         }
         context.record_outcome(assigned, &mut command.outcome, None)?;
@@ -64,10 +64,10 @@ impl CommandContext<'_> {
                 prefix_bytes: command.prefix_bytes,
             },
         };
-        if command.chain && context.level >= FeatureLevel::V4 {
+        if command.chain && context.level >= FeatureLevel::CHAINED_STAGES {
             context.lose_chain(assigned, command.reason, command.timed_out)?;
             context.end_probe(assigned);
-        } else if command.excused && context.level >= FeatureLevel::V3 {
+        } else if command.excused && context.level >= FeatureLevel::EXCUSED_LOSSES {
             context.excuse(assigned, EventKind::Lost, command.reason)?;
             context.end_probe(assigned);
         } else {
@@ -252,7 +252,7 @@ impl InterfaceContext<'_> {
             self.note_key_of_stage(sequence, &key);
             let level = self.level;
             self.interface.change_made(sequence, |slot| {
-                if level >= FeatureLevel::V7 {
+                if level >= FeatureLevel::REPROCESSED_EDITS {
                     slot.details_mut().rekey(Some(key));
                 } else {
                     slot.details_mut().key = Some(key);

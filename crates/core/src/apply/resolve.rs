@@ -46,7 +46,7 @@ impl InterfaceContext<'_> {
         let at = DeadLetterKey::of(sequence);
         let (current, status) = self.check_decision(sequence, given)?;
         if matches!(decision, Decision::Retry)
-            && self.level >= FeatureLevel::V3
+            && self.level >= FeatureLevel::RETRY_DELAYED
             && self.end_delay(sequence)
         {
             return Ok(current);
@@ -189,13 +189,13 @@ impl InterfaceContext<'_> {
         let mut terms = self.terms_of_edit(&edit);
         let place = self.place_of(at);
         let mut reason = String::new();
-        if edit.is_original && self.level >= FeatureLevel::V5 {
+        if edit.is_original && self.level >= FeatureLevel::ORIGINALS {
             dead_letter.restart_stages(at, self.interface);
             reason = "its original, from the first stage".to_owned();
         }
         let written = (!edit.is_original).then(|| edit.payload.clone());
         let contents = self.store_edit(at.sequence, dead_letter.body.origin(), edit)?;
-        if self.level >= FeatureLevel::V7 {
+        if self.level >= FeatureLevel::REPROCESSED_EDITS {
             let old_key = dead_letter.key().cloned();
             if let Some(payload) = written {
                 let start = self.start_of_edit(&dead_letter);

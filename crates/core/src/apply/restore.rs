@@ -24,9 +24,12 @@ use crate::state::State;
 
 impl CommandContext<'_> {
     pub(super) fn restore(&mut self, command: &Restore) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V3, "a restore")?;
+        self.check_level(FeatureLevel::RESTORES, "a restore")?;
         if !command.forked.is_empty() {
-            self.check_level(FeatureLevel::V6, "a restore after a revert or clone")?;
+            self.check_level(
+                FeatureLevel::FORK_RESTORES,
+                "a restore after a revert or clone",
+            )?;
         }
         let given = command.incarnation;
         let current = self.state.incarnation();
@@ -94,7 +97,7 @@ impl CommandContext<'_> {
         &mut self,
         command: &ReleaseInterfaces,
     ) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V3, "releasing interfaces")?;
+        self.check_level(FeatureLevel::RESTORES, "releasing interfaces")?;
         let mut interfaces = 0;
         for id in &command.interfaces {
             if self

@@ -21,7 +21,7 @@ impl CommandContext<'_> {
         &mut self,
         command: &DismissRejections,
     ) -> Result<Reply, Refusal> {
-        self.check_level(FeatureLevel::V5, "dismissing late rejections")?;
+        self.check_level(FeatureLevel::LATE_REJECTIONS, "dismissing late rejections")?;
         let mut context = self.interface(command.interface)?;
         let number = command.destination;
         let replies = &context.known_destination(number)?.extension.replies;
@@ -62,7 +62,7 @@ impl InterfaceContext<'_> {
         number: DestinationNumber,
         change: impl FnOnce(&mut DestinationReplies),
     ) {
-        if self.level >= FeatureLevel::V5 {
+        if self.level >= FeatureLevel::SETTLEMENTS {
             self.destination(number)
                 .change_details(|details| change(&mut details.extension.replies));
         }
@@ -90,7 +90,7 @@ impl InterfaceContext<'_> {
         let number = settlement.destination;
         let slot = self.interface.slot_mut(sequence);
         let Some(slot) =
-            slot.filter(|slot| level >= FeatureLevel::V5 && slot.is_message_for(number))
+            slot.filter(|slot| level >= FeatureLevel::SETTLEMENTS && slot.is_message_for(number))
         else {
             return;
         };
@@ -185,7 +185,7 @@ impl InterfaceContext<'_> {
         let by = by.filter(|by| !is_alone || *by != Decider::Receiver || through < checkpoint);
         let newest = by.map(|by| (checkpoint, by, self.clock.wall_time));
         let earlier = self.destination(number).extension.replies.unsettled.clone();
-        if self.level < FeatureLevel::V5 || newest.is_none() && earlier.is_empty() {
+        if self.level < FeatureLevel::SETTLEMENTS || newest.is_none() && earlier.is_empty() {
             return;
         }
         let mut next = from.next();
@@ -214,7 +214,7 @@ impl InterfaceContext<'_> {
         let has_any = !reply.code.is_empty() || !reply.body.is_empty();
         let number = self.destination(number).number_at(sequence, number);
         if let Some(number) = number
-            && self.level >= FeatureLevel::V5
+            && self.level >= FeatureLevel::SETTLEMENTS
             && has_any
         {
             let row = ReplyRow {

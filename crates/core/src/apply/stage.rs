@@ -113,7 +113,7 @@ impl InterfaceContext<'_> {
                 deadline_ms,
             });
         }
-        let resets_attempts = self.level >= FeatureLevel::V8;
+        let resets_attempts = self.level >= FeatureLevel::DEFER_RESETS_ATTEMPTS;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
         slot.set_back(|by| {
@@ -195,7 +195,7 @@ impl InterfaceContext<'_> {
         // earlier result in this stage is exactly one turn past the turn in which it entered the stage.
         let is_first_try = slot.turn == slot.past.turn_entered().next();
         slot.turn = slot.turn.next();
-        if self.level >= FeatureLevel::V7 {
+        if self.level >= FeatureLevel::STAGE_SUSPECTS {
             self.note_suspect(assigned, is_first_try, &reason);
         }
         self.count_unavailable_in_stage(assigned, &reason);

@@ -36,7 +36,7 @@ impl Steps {
     }
 
     pub(super) fn begin_command(&mut self, level: FeatureLevel, rules: &dyn Rules) {
-        self.own = if level >= FeatureLevel::V3 {
+        self.own = if level >= FeatureLevel::STEP_BUDGETS {
             rules.steps_per_command()
         } else {
             u64::MAX

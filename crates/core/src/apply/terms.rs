@@ -42,7 +42,7 @@ impl InterfaceContext<'_> {
     /// Returns the search index keys for the headers of an edit. The caller indexes them under the message that gets
     /// the edited contents.
     pub(super) fn terms_of_edit(&self, edit: &Edit) -> Vec<IndexKey> {
-        if self.level >= FeatureLevel::V4 {
+        if self.level >= FeatureLevel::EDIT_INDEX {
             self.terms_set(None, &edit.headers)
         } else {
             Vec::new()
@@ -58,7 +58,7 @@ impl InterfaceContext<'_> {
     /// Indexes a finished message under each outcome other than a normal delivery, so that queries find such messages
     /// without a scan.
     pub(super) fn index_outcomes(&mut self, sequence: Sequence, record: &Record) {
-        if self.level < FeatureLevel::V4 {
+        if self.level < FeatureLevel::OUTCOME_INDEX {
             return;
         }
         let mut terms = Vec::new();
@@ -153,7 +153,7 @@ impl InterfaceContext<'_> {
     /// Writes search index rows, so that a query for any of `terms` finds the message `sequence`.
     pub(super) fn index(&mut self, sequence: Sequence, terms: Vec<IndexKey>) {
         // Feature level 1 (version 0.1.0) stored no index keys.
-        if terms.is_empty() || self.level == FeatureLevel::V1 {
+        if terms.is_empty() || self.level < FeatureLevel::STORED_SEARCH_TERMS {
             return;
         }
         let interface = &mut *self.interface;

@@ -59,7 +59,7 @@ impl InterfaceContext<'_> {
     /// is `None`.
     pub(super) fn tell(&mut self, destination: Option<DestinationNumber>, events: &[WatchEvent]) {
         // Feature level 1 (version 0.1.0) stored no watch events.
-        if events.is_empty() || self.level == FeatureLevel::V1 {
+        if events.is_empty() || self.level < FeatureLevel::STORED_WATCH_EVENTS {
             return;
         }
         let interface = &*self.interface;

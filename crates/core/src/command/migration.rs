@@ -37,13 +37,21 @@ impl InterfaceStart {
     /// [`InterfaceConfig::needed_levels`](crate::InterfaceConfig::needed_levels).
     pub fn needed_levels(&self) -> impl Iterator<Item = (FeatureLevel, &'static str)> + use<> {
         FeatureLevel::needed_by([
-            (4, "creating an interface held", self.held),
             (
-                4,
+                FeatureLevel::OPERATOR_HOLDS,
+                "creating an interface held",
+                self.held,
+            ),
+            (
+                FeatureLevel::MIGRATION,
                 "first_sequence",
                 self.first_sequence != Sequence::first(),
             ),
-            (5, "a pending first sequence", self.first_sequence_pending),
+            (
+                FeatureLevel::PENDING_FIRST_SEQUENCE,
+                "a pending first sequence",
+                self.first_sequence_pending,
+            ),
         ])
     }
 }

@@ -130,7 +130,7 @@ impl Interface {
     /// removes a destination and keeps the stages, at feature level 3 or higher.
     pub(crate) fn discards_for(&self, command: &UpdateInterface, level: FeatureLevel) -> bool {
         command.discard
-            && level >= FeatureLevel::V3
+            && level >= FeatureLevel::DESTINATION_REMOVAL
             && self.removed_by(&command.config) != DestinationSet::NONE
             && self.has_stages(&command.config.stages)
     }

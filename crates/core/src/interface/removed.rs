@@ -28,7 +28,7 @@ impl InterfaceConfig {
     /// current numbers. `None` below feature level 8, or if the destinations are reordered or no number is free.
     #[must_use]
     pub fn with_placeholders(&self, config: &Self, level: FeatureLevel) -> Option<Self> {
-        if level < FeatureLevel::V8 {
+        if level < FeatureLevel::DESTINATION_PLACEHOLDERS {
             return None;
         }
         let mut wanted = config.destinations.iter().cloned();

@@ -147,7 +147,8 @@ impl Repairs {
     /// Returns true if the expiry of the interface's records and payloads is suspended, because an open repair may need
     /// any of them.
     pub(crate) fn keep_messages(&self, level: FeatureLevel) -> bool {
-        level >= FeatureLevel::V7 && (self.current().is_some() || self.open.check.is_some())
+        level >= FeatureLevel::CHECKED_REPAIRS
+            && (self.current().is_some() || self.open.check.is_some())
     }
 
     /// The id and the encoded request of the repair that is stored or unfinished.

@@ -1,5 +1,6 @@
 //! Discovers the interfaces that a `[[send]]` has to deliver.
 
+use ordo_wire::FeatureLevel;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::Shared;
 use crate::config::{OutboundConfig, SendConfig};
 
 /// The first feature level that supports subscriptions to a prefix.
-const PREFIX_LEVEL: u32 = 8;
+const PREFIX_LEVEL: u32 = FeatureLevel::PREFIX_SUBSCRIPTIONS.0;
 /// Minimum time without a message after which an interface under a prefix counts as idle. The actual time is twice
 /// `affinity_ms` if that is longer: a minute by default.
 const IDLE_MIN: Duration = Duration::from_secs(15);

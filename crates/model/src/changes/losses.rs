@@ -46,7 +46,7 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
             .map(|destination| &destination.name)
     });
     let renumbers = !after.take(old.destinations.len()).eq(before);
-    if options.is_below_level_3 && renumbers && old.keep_payload_hours > 0 {
+    if options.renumbering_deletes_payloads && renumbers && old.keep_payload_hours > 0 {
         let text =
             "below feature level 3, removing or reordering destinations deletes all kept payloads";
         add("destinations", true, text.to_owned());

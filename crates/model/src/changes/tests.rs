@@ -246,10 +246,10 @@ fn what_a_change_takes_away_is_a_warning() {
 
 #[test]
 fn below_level_3_kept_payloads_go_when_destinations_move() {
-    let warnings = |destinations: &str, is_below_level_3| {
+    let warnings = |destinations: &str, renumbering_deletes_payloads| {
         let file = |names: &str| format!("name,keep_payload,destinations\na,1d,{names}");
         let options = Options {
-            is_below_level_3,
+            renumbering_deletes_payloads,
             ..Options::default()
         };
         report(&file("x y"), 5, &file(destinations), &options)

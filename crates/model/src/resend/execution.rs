@@ -23,7 +23,7 @@ impl RepairPlan {
         as_previewed: bool,
         mut goes_on: impl FnMut() -> bool,
     ) -> Result<(), CallError> {
-        let has_level_6 = self.has_level_6;
+        let has_repairs = self.has_repairs;
         let interfaces = self
             .parts
             .iter()
@@ -41,14 +41,14 @@ impl RepairPlan {
             part.request.only_as_previewed = as_previewed;
             "not attempted".clone_into(&mut part.error);
         }
-        if self.has_level_7 && interfaces > 1 {
+        if self.checks_repairs && interfaces > 1 {
             store(admin, &parts).await?;
         }
         let mut results = Vec::new();
         calls::run(
             parts.len(),
             INTERFACES_AT_ONCE,
-            |index| parts[index].run(admin, has_level_6),
+            |index| parts[index].run(admin, has_repairs),
             |index, (response, result): (_, Result<(), CallError>)| {
                 let stops = !goes_on() || result.as_ref().is_err_and(is_futile);
                 results.push((index, response, result));
@@ -105,11 +105,11 @@ impl Part {
     async fn run(
         &self,
         admin: &Admin,
-        has_level_6: bool,
+        has_repairs: bool,
     ) -> (RepairMessagesResponse, Result<(), CallError>) {
         let admin = self.pinned(admin);
         let mut response = self.response.clone();
-        let result = if has_level_6 {
+        let result = if has_repairs {
             self.call_until_finished(&admin, &mut response).await
         } else {
             before_level_6::execute(&admin, &self.request, &mut response).await

@@ -202,7 +202,7 @@ pub(super) async fn missed(
     kind: RepairKind,
 ) -> Result<Option<String>, CallError> {
     let from_ms = filter.accepted_from_ms;
-    if from_ms == 0 || !super::has_level_8(admin).await? {
+    if from_ms == 0 || !super::has_processing_time_filters(admin).await? {
         return Ok(None);
     }
     let mut earlier = Filter {

@@ -224,7 +224,7 @@ impl RepairPlan {
             && (repair.kind == RepairKind::Reprocess || repair.redrives_original())
         {
             effects.push("The stages run again, so their side effects happen again.".to_owned());
-            if self.has_level_7 {
+            if self.checks_repairs {
                 effects.push(
                     "Ordo then compares their results with this preview, before a \
                      destination that is held now gets anything."
@@ -396,7 +396,7 @@ impl RepairPlan {
                      a message that the stages now route only there may be filtered."
                 )
             }));
-            if !self.has_level_7 {
+            if !self.checks_repairs {
                 warnings.push(
                     "Below feature level 7, nothing reports a copy that the stages \
                      filter, reroute or give another key."
@@ -404,7 +404,7 @@ impl RepairPlan {
                 );
             }
         }
-        if !self.has_level_6 {
+        if !self.has_repairs {
             warnings.push(before_level_6::WARNING.to_owned());
         }
         warnings.extend(self.findings_with(|reason| !self.is_usual(reason)));

@@ -434,7 +434,7 @@ impl DeliveryQueue {
                 delivery.repeats = delivery.repeats.max(1);
             }
             deliveries.push(delivery);
-            if level >= FeatureLevel::V7 && slot.is_message_for(number) {
+            if level >= FeatureLevel::RECEIVER_BEHIND && slot.is_message_for(number) {
                 active.last_message = sequence;
             }
             if deliveries.len() == PUSH_MAX {

@@ -142,7 +142,7 @@ impl Releaser {
                 .is_some_and(|stream| stream.is_excused());
         let end = GrantEnd {
             lost: is_lost.then_some(head),
-            excused: is_lost && is_excused && state.level() >= FeatureLevel::V3,
+            excused: is_lost && is_excused && state.level() >= FeatureLevel::EXCUSED_LOSSES,
             interface: key.interface,
             destination: key.destination,
             epoch: destination.epoch,
@@ -178,7 +178,7 @@ impl DeliveryQueue {
             consumer: subscriber.consumer,
             name: subscriber.name.clone(),
             position: subscriber.position,
-            receiver: if level >= FeatureLevel::V8 {
+            receiver: if level >= FeatureLevel::CIRCUIT_BREAKER {
                 subscriber.receiver.clone()
             } else {
                 String::new()

@@ -96,7 +96,7 @@ impl Dispatcher {
         }
         let worker = self.workers.get(&held.session)?;
         let is_in_doubt = held.extensions == 0 && !worker.excused;
-        let can_excuse = state.level() >= FeatureLevel::V3;
+        let can_excuse = state.level() >= FeatureLevel::EXCUSED_LOSSES;
         let is_last = staged(state, message)
             .is_some_and(|(_, slot, stage)| u32::from(slot.losses) + 1 >= stage.max_losses);
         let mut excused = worker.excused;
@@ -132,7 +132,7 @@ impl Dispatcher {
             timed_out,
             excused,
             chain: held.chain,
-            prefix_bytes: if state.level() >= FeatureLevel::V8 {
+            prefix_bytes: if state.level() >= FeatureLevel::CIRCUIT_BREAKER {
                 u8::try_from(worker.prefix.len()).unwrap_or(0)
             } else {
                 0

@@ -420,7 +420,7 @@ pub(super) fn earlier_position(
     now: Now,
 ) -> Option<Command> {
     let (interface, destination) = find(state, key)?;
-    let is_news = state.level() >= FeatureLevel::V8
+    let is_news = state.level() >= FeatureLevel::POSITION_CHECKS
         && incarnation < interface.incarnation
         && interface.is_newly_restored(now.cluster)
         && sequence > interface.shared_through(incarnation, destination.checkpoint);

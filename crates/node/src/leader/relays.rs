@@ -50,7 +50,8 @@ impl DeliveryQueue {
             withdrawn_sequence: relay
                 .update
                 .map_or_else(withdrawn, |first| first.withdrawn_sequence),
-            habits: (level >= FeatureLevel::V7).then(|| habits_to_proto(awaited, level)),
+            habits: (level >= FeatureLevel::AWAITED_REPLIES)
+                .then(|| habits_to_proto(awaited, level)),
             owes_replies: waits_until.is_some(),
             replies_due_at_ms: waits_until.unwrap_or_default().0,
             sent_at_ms: 0,

@@ -110,8 +110,9 @@ impl Dispatcher {
         let mut held = Held::new(session, worker.id, slot, stage, now);
         // An earlier leader may have assigned a chain, unless the message has already lost a chain and now runs stage
         // by stage.
-        held.chain =
-            hold.running.is_some() && state.level() >= FeatureLevel::V4 && !slot.is_unchained();
+        held.chain = hold.running.is_some()
+            && state.level() >= FeatureLevel::CHAINED_STAGES
+            && !slot.is_unchained();
         if let Some(before) = before.filter(|before| before.turn == slot.turn) {
             held = Held {
                 session,
@@ -277,7 +278,7 @@ impl Dispatcher {
     /// not counted. Has no effect below feature level 3, where the log cannot express an excused loss.
     pub(crate) fn excuse(&mut self, state: &State, session: SessionId) {
         if let Some(worker) = self.workers.get_mut(&session) {
-            worker.excused = state.level() >= FeatureLevel::V3;
+            worker.excused = state.level() >= FeatureLevel::EXCUSED_LOSSES;
         }
     }
 

@@ -84,7 +84,7 @@ impl Membership {
         member: &Member,
         is_required: bool,
     ) -> Result<bool, Failure> {
-        if self.peers.levels.cluster.get() < FeatureLevel::V3 {
+        if self.peers.levels.cluster.get() < FeatureLevel::REPLICA_COMPARISON {
             return Ok(false);
         }
         let divergence = &self.peers.divergence;

@@ -636,7 +636,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         // entries. Retention is measured in cluster time too, so one entry per retention interval is needed even when
         // no other deadline is pending.
         let is_retention_due =
-            idle >= retention_interval() && self.shared.level.get() >= FeatureLevel::V7;
+            idle >= retention_interval() && self.shared.level.get() >= FeatureLevel::IDLE_RETENTION;
         let due = idle >= ENTRY_EVERY
             && (is_retention_due || self.shared.period_runs.load(Ordering::Relaxed));
         let may = self.in_flight.is_empty() && self.shared.quorum.is_valid();

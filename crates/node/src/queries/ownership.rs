@@ -26,7 +26,7 @@ impl Reader {
         let mut queries = queries.into_iter();
         let look = |view: LeaderView<'_>| (view.state.level(), view.state.incarnation());
         let (level, incarnation) = self.read(false, look).await?;
-        check_level(level, FeatureLevel::V4, "reading ownership")?;
+        check_level(level, FeatureLevel::MIGRATION, "reading ownership")?;
         let context = &self.context;
         let interfaces = context.in_slices(Vec::new(), move |done, view, slice| {
             for query in queries.by_ref() {

@@ -159,8 +159,8 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
     let mut problem = listed.problem;
     let id = listed.interface;
     problem.can_be_repaired = match problem.kind() {
-        v1::ProblemKind::RejectedLate => view.state.level() >= FeatureLevel::V6,
-        v1::ProblemKind::DeadLetters => view.state.level() >= FeatureLevel::V7,
+        v1::ProblemKind::RejectedLate => view.state.level() >= FeatureLevel::REPAIRS,
+        v1::ProblemKind::DeadLetters => view.state.level() >= FeatureLevel::CHECKED_REPAIRS,
         v1::ProblemKind::ReceiverBehind => view.state.interface(id).is_some_and(|interface| {
             let number = interface.config.destination_number(&problem.destination);
             let missing = number.and_then(|number| interface.destination(number)?.missing());
@@ -198,7 +198,7 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
 /// their originals.
 fn can_restart(problem: &v1::Problem, id: InterfaceId, view: &LeaderView<'_>) -> bool {
     let interface = view.state.interface(id);
-    view.state.level() >= FeatureLevel::V7
+    view.state.level() >= FeatureLevel::CHECKED_REPAIRS
         && interface.is_some_and(|interface| {
             let mut later = interface.config.stages.iter().skip(1);
             interface.config.keep_original && later.any(|stage| stage.name == problem.stage)

@@ -153,7 +153,7 @@ async fn recover(context: &Context) -> Result<(), String> {
     else {
         return Ok(());
     };
-    if context.peers.levels.cluster.get() < FeatureLevel::V3 {
+    if context.peers.levels.cluster.get() < FeatureLevel::ACCESS_CONTROL {
         return Err(
             "tokens need feature level 3; until then the configured admin is valid".to_owned(),
         );

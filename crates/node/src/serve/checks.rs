@@ -79,7 +79,7 @@ async fn watch_files(context: &Arc<Context>) {
 /// Reports when the state's wall time is ahead of this leader's clock. Needed only below feature level 4, where apply
 /// keeps the latest time that any leader's clock has shown, even if that clock was wrong.
 async fn watch_log_time(context: &Context) {
-    while context.peers.levels.cluster.get() < FeatureLevel::V4 {
+    while context.peers.levels.cluster.get() < FeatureLevel::CLOCK_SET_BACK {
         let ahead = |view: LeaderView<'_>| view.state.wall_time().0.checked_sub(view.wall_time.0);
         let ahead_ms = match context.proposer.run() {
             Some(_) => context.ask(ahead).await.flatten(),

@@ -66,7 +66,7 @@ fn may_request(context: &Context) -> bool {
     let members = metrics.borrow_watched().membership_config.nodes().count();
     members > 1
         && context.proposer.run().is_some()
-        && context.peers.levels.cluster.get() >= FeatureLevel::V3
+        && context.peers.levels.cluster.get() >= FeatureLevel::REPLICA_COMPARISON
 }
 
 /// Proposes two `HashState` commands: an announcement, on which the members flush their state, and then the actual

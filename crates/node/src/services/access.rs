@@ -14,7 +14,9 @@ use crate::queries::Reader;
 use crate::services::unary::methods;
 use ordo_core::access::{Access, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
 use ordo_core::limits::{AUDIT_DAYS_MAX, INTERFACE_NAME_BYTES_MAX};
-use ordo_core::{AccessChange, ChangeAccess, Command, Interface, Reply, WallTime, validate_name};
+use ordo_core::{
+    AccessChange, ChangeAccess, Command, FeatureLevel, Interface, Reply, WallTime, validate_name,
+};
 use ordo_tls::Serial;
 use ordo_wire::access::{grant_of, grant_to_proto, identity_of, token_identity, token_to_proto};
 use ordo_wire::status::Failure;
@@ -59,7 +61,10 @@ impl AccessControl {
     async fn admin<T>(&self, request: &Request<T>) -> Result<Operator, Failure> {
         let admin = Operator::of(&self.reader, request)?;
         admin
-            .require_level_3("changing tokens, roles or the audit retention")
+            .require_level(
+                FeatureLevel::ACCESS_CONTROL,
+                "changing tokens, roles or the audit retention",
+            )
             .await?;
         // Store the configured admins first. They count only while the state has no admin, so granting admin to someone
         // else would otherwise lock them out.

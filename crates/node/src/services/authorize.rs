@@ -236,7 +236,7 @@ pub(crate) fn first_admins(context: &Context) -> Option<Command> {
     let gate = &context.gate;
     let is_due = !gate.first_admins.is_empty()
         && !gate.access().has_admin()
-        && context.peers.levels.cluster.get() >= FeatureLevel::V3;
+        && context.peers.levels.cluster.get() >= FeatureLevel::ACCESS_CONTROL;
     is_due.then(|| {
         Command::Operate(Operate {
             actor: "system:configuration".to_owned(),

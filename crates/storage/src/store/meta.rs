@@ -148,7 +148,7 @@ pub(crate) fn rows(
     }
     // Store the lineage only from level 7 on. An older Ordo version would keep applying entries without updating the
     // row, leaving the row stale.
-    if level >= FeatureLevel::V7 {
+    if level >= FeatureLevel::STORED_LINEAGE {
         put(keys::LINEAGE, &|row| encode_fields(&*after.lineage.0, row));
     }
     rows

@@ -154,9 +154,9 @@ impl Driver {
     fn with_stored_ids(&self, mut command: Command) -> Command {
         let interface = command.interface();
         let mut modelled = self.bench.model.interfaces.iter();
-        let Some(modelled) = modelled
-            .find(|modelled| modelled.id == interface && modelled.level >= FeatureLevel::V7)
-        else {
+        let Some(modelled) = modelled.find(|modelled| {
+            modelled.id == interface && modelled.level >= FeatureLevel::STORED_IDS
+        }) else {
             return command;
         };
         let look_up = |id: StoredId| {

@@ -233,7 +233,7 @@ impl Driver {
                 release_held: *release_held,
                 discard: *release_held,
                 live: matches!(change, Change::LiveStages(_))
-                    && self.bench.state.level() >= ordo_core::FeatureLevel::V6,
+                    && self.bench.state.level() >= ordo_core::FeatureLevel::LIVE_STAGE_CHANGES,
             })),
             // This command is refused if an interface of that name exists.
             Op::Create { name } => Command::CreateInterface(Box::new(CreateInterface {

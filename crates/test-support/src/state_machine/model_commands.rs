@@ -22,8 +22,8 @@ impl Model {
             modelled.pass(passed);
         }
         self.wall = self.wall.max(entry.wall_time.0);
-        let is_set_back =
-            self.level >= FeatureLevel::V4 && self.wall - entry.wall_time.0 > CLOCK_TOLERANCE_MS;
+        let is_set_back = self.level >= FeatureLevel::CLOCK_SET_BACK
+            && self.wall - entry.wall_time.0 > CLOCK_TOLERANCE_MS;
         let wall = if is_set_back {
             entry.wall_time.0
         } else {
@@ -210,30 +210,40 @@ impl Model {
             }),
             _ => Ok(()),
         };
-        let v3 = FeatureLevel::V3;
-        let v4 = FeatureLevel::V4;
-        let v5 = FeatureLevel::V5;
         match command {
             Command::CreateInterface(c) => {
                 let all = c.start.needed_levels().chain(c.config.needed_levels());
-                all.filter(|it| it.0 > v3)
+                all.filter(|it| it.0 >= FeatureLevel::SETTINGS_CHECKED_IN_APPLY)
                     .try_for_each(|(level, setting)| needs(level, Some(setting)))
             }
-            Command::UpdateInterface(c) => {
-                needs(v5, c.config.keep_original.then_some("keep_original"))
+            Command::UpdateInterface(c) => needs(
+                FeatureLevel::ORIGINALS,
+                c.config.keep_original.then_some("keep_original"),
+            ),
+            Command::ChangeAccess(_) => needs(
+                FeatureLevel::ACCESS_CONTROL,
+                Some("changing tokens, roles or the audit retention"),
+            ),
+            Command::HoldDelivery(_) => {
+                needs(FeatureLevel::OPERATOR_HOLDS, Some("an operator hold"))
             }
-            Command::ChangeAccess(_) => {
-                needs(v3, Some("changing tokens, roles or the audit retention"))
-            }
-            Command::HoldDelivery(_) => needs(v4, Some("an operator hold")),
             Command::EndDeliveryHold(c) => {
-                needs(v4, Some("an operator hold"))?;
-                needs(v5, c.reason.as_ref().map(|_| "ending a hold by its reason"))
+                needs(FeatureLevel::OPERATOR_HOLDS, Some("an operator hold"))?;
+                needs(
+                    FeatureLevel::HOLD_REASONS,
+                    c.reason.as_ref().map(|_| "ending a hold by its reason"),
+                )
             }
-            Command::Reprocess(_) => needs(v5, Some("reprocessing")),
-            Command::DismissRejections(_) => needs(v5, Some("dismissing late rejections")),
-            Command::SetFirstSequence(_) => needs(v4, Some("first_sequence")),
-            Command::SetForwarding(_) => needs(v4, Some("switching an interface back or over")),
+            Command::Reprocess(_) => needs(FeatureLevel::ORIGINALS, Some("reprocessing")),
+            Command::DismissRejections(_) => needs(
+                FeatureLevel::LATE_REJECTIONS,
+                Some("dismissing late rejections"),
+            ),
+            Command::SetFirstSequence(_) => needs(FeatureLevel::MIGRATION, Some("first_sequence")),
+            Command::SetForwarding(_) => needs(
+                FeatureLevel::MIGRATION,
+                Some("switching an interface back or over"),
+            ),
             _ => Ok(()),
         }
     }
@@ -497,7 +507,7 @@ impl InterfaceModel {
             last: number,
             message_id: id,
             sequence,
-            compares_contents: self.level >= FeatureLevel::V7,
+            compares_contents: self.level >= FeatureLevel::PRODUCER_DIGESTS,
         });
     }
 
@@ -577,7 +587,7 @@ impl InterfaceModel {
         let destination = &mut self.destinations[number];
         if destination.epoch == c.epoch.0
             && let Some((_, name)) = destination.holder.take()
-            && self.level >= FeatureLevel::V3
+            && self.level >= FeatureLevel::DESTINATION_POLICIES
         {
             self.lose_consumer(c, &name, times);
         }
@@ -660,7 +670,7 @@ impl InterfaceModel {
             .filter(|at| goes(at.1))
             .collect();
         let discards = c.discard
-            && self.level >= FeatureLevel::V3
+            && self.level >= FeatureLevel::DESTINATION_REMOVAL
             && !go.is_empty()
             && stages(&c.config) == stages(&self.config);
         if discards && !keeps_numbers {
@@ -701,7 +711,7 @@ impl InterfaceModel {
         let highest = self.destinations.iter().map(|d| d.epoch).max();
         let turn = self.destinations.iter().map(|d| d.turn).max();
         let some_go = !keeps_numbers && places.iter().flatten().count() < old.len();
-        if self.level < FeatureLevel::V3 && !new.starts_with(&old) {
+        if self.level < FeatureLevel::DESTINATION_REMOVAL && !new.starts_with(&old) {
             // Destinations are renumbered, so drop the kept payloads. Otherwise a resend could reach the wrong
             // destination.
             self.payloads_gone = self.finished();
@@ -768,7 +778,8 @@ impl InterfaceModel {
             .map(|it| successor(it).unwrap_or_else(|| DestinationConfig::named("")))
             .collect();
         config.destinations.extend_from_slice(added);
-        (self.level >= FeatureLevel::V8 && config.destinations.len() <= DESTINATIONS_MAX)
+        (self.level >= FeatureLevel::DESTINATION_PLACEHOLDERS
+            && config.destinations.len() <= DESTINATIONS_MAX)
             .then_some(config)
     }
 

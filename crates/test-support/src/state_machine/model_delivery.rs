@@ -163,7 +163,9 @@ impl InterfaceModel {
     /// just before the destination moves past the head.
     pub fn note_attempts(&mut self, number: usize) {
         let head = self.checkpoint(number) + 1;
-        if self.level >= FeatureLevel::V4 && self.sight(head, number) == Sight::Message {
+        if self.level >= FeatureLevel::UNANSWERED_ATTEMPTS
+            && self.sight(head, number) == Sight::Message
+        {
             let tries = self.destinations[number].tries.iter().rev().take(TRIES_MAX);
             let unanswered = tries.filter(|it| !matches!(it.0, TryKind::Retry | TryKind::Rejected));
             let events = vec![EventKind::DeliveryUnavailable; unanswered.count()];
@@ -356,9 +358,11 @@ impl InterfaceModel {
         if !self.has_history(c.sequence.0) {
             return Err(Refusal::Forgotten(c.sequence));
         }
-        let event = if c.is_rejection && self.level >= FeatureLevel::V5 {
+        let event = if c.is_rejection && self.level >= FeatureLevel::LATE_REJECTIONS {
             self.destinations[number].rejected_late.insert(c.sequence.0);
-            if self.level >= FeatureLevel::V7 && !self.is_kept_rejected(c.sequence.0) {
+            if self.level >= FeatureLevel::KEPT_LATE_REJECTIONS
+                && !self.is_kept_rejected(c.sequence.0)
+            {
                 self.keep_rejected(c);
             }
             EventKind::RejectedLate
@@ -494,7 +498,7 @@ impl InterfaceModel {
         self.tell(sequence, Some(number), failed);
         if reason.is_none() {
             self.destinations[number].failures = 0;
-        } else if self.level >= FeatureLevel::V3 {
+        } else if self.level >= FeatureLevel::DESTINATION_POLICIES {
             self.destinations[number].failures += 1;
             self.hold_refused_key(number, sequence);
         }

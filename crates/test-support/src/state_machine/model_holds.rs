@@ -70,7 +70,7 @@ impl InterfaceModel {
             Status::Filtered | Status::Cancelled | Status::Parked => false,
         };
         let mut earlier = self.earlier_behind(self.watermark(), head);
-        self.level >= FeatureLevel::V3
+        self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE
             && self.config.hold_key
             && head.status == Status::Ready
             && passes_stages(head)
@@ -162,7 +162,8 @@ impl InterfaceModel {
         let mut destinations = Vec::new();
         for number in self.one_or_all(c.destination)? {
             let there = &mut self.destinations[number];
-            let may_add = self.level >= FeatureLevel::V5 || there.operator_holds.is_empty();
+            let may_add =
+                self.level >= FeatureLevel::HOLD_REASONS || there.operator_holds.is_empty();
             if may_add && !there.operator_holds.contains(&c.reason) {
                 there.operator_holds.push(c.reason.clone());
                 there.turn += 1;

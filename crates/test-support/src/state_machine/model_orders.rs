@@ -59,7 +59,8 @@ impl InterfaceModel {
 
     pub fn begin_order(&mut self, c: &BeginOrder, now: u64) -> Result<Reply, Refusal> {
         let newest = self.variants(c.order).last().and_then(|s| self.message(*s));
-        let corrects = self.level >= FeatureLevel::V3 && newest.is_some_and(|m| m.discarded);
+        let corrects =
+            self.level >= FeatureLevel::ORDER_CORRECTIONS && newest.is_some_and(|m| m.discarded);
         if !corrects
             && !c.reopens
             && let Some(ordered) = self.ordered(c.order)

@@ -185,7 +185,8 @@ impl InterfaceModel {
             self.dropped.insert(at as u64 + 1);
             message.events.push(ordo_core::EventKind::Cancelled);
         }
-        message.keeps_root = self.level >= FeatureLevel::V3 && message.status == Status::Ready;
+        message.keeps_root =
+            self.level >= FeatureLevel::KEPT_BODIES_OF_COPIES && message.status == Status::Ready;
         self.let_go();
         let sequence = Some(at as u64 + 1);
         self.dead_letters

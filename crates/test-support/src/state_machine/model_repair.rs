@@ -49,7 +49,7 @@ impl InterfaceModel {
     /// Keeps the id of a message known to deduplication for another day after an operator has given up on the message.
     fn retain_id(&mut self, root: u64, now: u64) {
         let is_known = self.is_known(root) || self.message_mut(root).variant;
-        if is_known && self.level >= FeatureLevel::V3 {
+        if is_known && self.level >= FeatureLevel::RETAINED_IDS {
             self.message_mut(root).variant = true;
             self.message_mut(root).retained_since = Some(now);
         }
@@ -191,7 +191,7 @@ impl InterfaceModel {
         let keys: Vec<At> = keys.into_iter().map(key).collect();
         let (here, tail): (Vec<At>, Vec<At>) = keys.iter().partition(|at| self.is_in_place(**at));
         self.check_backlog(tail.len())?;
-        let by_origin = self.level >= FeatureLevel::V3;
+        let by_origin = self.level >= FeatureLevel::REDRIVES_BY_ORIGIN;
         let block = if by_origin {
             self.block_by_origin(tail)
         } else {
@@ -344,7 +344,7 @@ impl InterfaceModel {
         dead_letter.message.headers_set = size_of(&edit.headers);
         dead_letter.message.edit = number;
         dead_letter.message.body = body;
-        if edit.is_original && self.level >= FeatureLevel::V5 {
+        if edit.is_original && self.level >= FeatureLevel::ORIGINALS {
             let message = &mut dead_letter.message;
             if let Some(destination) = at.1 {
                 message.only_for = Some(vec![destination]);
@@ -357,7 +357,7 @@ impl InterfaceModel {
             {
                 message.key.clone_from(key);
             }
-        } else if self.level >= FeatureLevel::V7
+        } else if self.level >= FeatureLevel::REPROCESSED_EDITS
             && self.config.keep_original
             && !dead_letter.message.stages_left().is_empty()
         {
@@ -397,7 +397,7 @@ impl InterfaceModel {
             return Err(Refusal::StaleDecision { given, current });
         }
         if matches!(c.decision, Decision::Retry)
-            && self.level >= FeatureLevel::V3
+            && self.level >= FeatureLevel::RETRY_DELAYED
             && self.end_delay(sequence, now)
         {
             return Ok(Reply::Resolved {
@@ -606,7 +606,9 @@ impl InterfaceModel {
             again.entered = 1;
             again.begin_again();
             again.defer_state = Bytes::new();
-            again.key.take_if(|_| self.level < FeatureLevel::V3);
+            again
+                .key
+                .take_if(|_| self.level < FeatureLevel::KEYS_OF_COPIES);
             again.session = None;
             again.named = Some(named.to_vec());
             again.redrive_of = None;
@@ -626,7 +628,7 @@ impl InterfaceModel {
             let message = self.message(there.sequence.0).expect("it is finished");
             let is_held =
                 self.follows_held(None, message) || self.follows_held(Some(number), message);
-            if is_held && self.level >= FeatureLevel::V3 {
+            if is_held && self.level >= FeatureLevel::KEYS_OF_COPIES {
                 return Err(Refusal::OvertakesHeld(there.sequence));
             }
         }

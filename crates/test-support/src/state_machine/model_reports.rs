@@ -150,7 +150,7 @@ impl InterfaceModel {
                 generation,
                 reason,
             } => {
-                if self.level >= FeatureLevel::V7 {
+                if self.level >= FeatureLevel::STAGE_SUSPECTS {
                     self.stages[stage].suspect =
                         Some(self.suspect(stage).unwrap_or(sequence).min(sequence));
                 }
@@ -179,7 +179,7 @@ impl InterfaceModel {
     }
 
     fn complete(&mut self, sequence: u64, done: &Done<'_>) -> Result<(), Refusal> {
-        let remembers_keys = self.level >= ordo_core::FeatureLevel::V7;
+        let remembers_keys = self.level >= ordo_core::FeatureLevel::REPROCESSED_EDITS;
         let destinations = self.destinations.len();
         let message = self.message(sequence).expect("it is pending");
         let mut named = done.named.iter();
@@ -207,7 +207,9 @@ impl InterfaceModel {
             return Ok(());
         }
         let block = match done.key {
-            Some(key) if self.level < FeatureLevel::V3 => self.block_behind(sequence, key),
+            Some(key) if self.level < FeatureLevel::KEY_ORDER_AT_RELEASE => {
+                self.block_behind(sequence, key)
+            }
             _ => Vec::new(),
         };
         let message = self.message_mut(sequence);
@@ -253,7 +255,7 @@ impl InterfaceModel {
         self.check_report(c.sequence, stage, c.turn.0, false)?;
         let losses_max = self.stages[stage].config.max_losses;
         let is_probe = self.is_probe(stage, c.sequence.0, c.turn.0);
-        let is_excused = c.excused && self.level >= FeatureLevel::V3;
+        let is_excused = c.excused && self.level >= FeatureLevel::EXCUSED_LOSSES;
         let message = self.message_mut(c.sequence.0);
         message.turn += 1;
         if is_excused {
@@ -350,7 +352,7 @@ impl InterfaceModel {
         let stage = self.message(sequence).expect("it is pending").stage;
         let clock = self.stages[stage].clock;
         let allowed = self.stages[stage].config.deadline_ms;
-        let resets_attempts = self.level >= FeatureLevel::V8;
+        let resets_attempts = self.level >= FeatureLevel::DEFER_RESETS_ATTEMPTS;
         let message = self.message_mut(sequence);
         if resets_attempts {
             message.attempts = 0;

@@ -1,5 +1,6 @@
 //! Matches late replies to their messages through lookups in the cluster, and records the results there.
 
+use ordo_wire::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ const BATCH_MAX: usize = 64;
 /// Time that the reporter gets for the remaining replies after the gateway's shutdown timeout has expired.
 const END_MAX: Duration = Duration::from_secs(1);
 /// The first feature level at which the cluster tracks the replies that receivers owe.
-const TRACKING_LEVEL: u32 = 7;
+const TRACKING_LEVEL: u32 = FeatureLevel::AWAITED_REPLIES.0;
 
 /// The task that matches the queued late replies to their messages, and records them in the cluster.
 pub(crate) struct Reporter {

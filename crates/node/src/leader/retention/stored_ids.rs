@@ -48,7 +48,7 @@ impl IdSweeper {
             let chunk = machine.query(move |view| {
                 let mut passes = Vec::new();
                 let mut last = None;
-                if view.state.level() >= FeatureLevel::V7 {
+                if view.state.level() >= FeatureLevel::STORED_IDS {
                     for interface in view.state.interfaces_by_name(&name).take(INTERFACES) {
                         last = Some(&interface.name);
                         if interface.quarantined().is_none() {

@@ -102,17 +102,15 @@ impl Operator {
         ids.try_for_each(|id| expected.check(&Instance::new(id.0, incarnation)))
     }
 
-    /// Fails if the cluster's feature level is below 3, naming `feature` in the error. The check must precede the
-    /// proposal, because a node of version 0.1 would apply the command and ignore the fields that it does not know.
-    pub(crate) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
+    /// Refuses `feature` while the cluster is below the level `needed`. This must happen before a command is proposed,
+    /// because an older node would apply the command without the fields that it does not know.
+    pub(crate) async fn require_level(
+        &self,
+        needed: FeatureLevel,
+        feature: &str,
+    ) -> Result<(), Failure> {
         let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level_3(level, feature)
-    }
-
-    /// Fails if the cluster's feature level is below 5, naming `feature` in the error.
-    async fn require_level_5(&self, feature: &str) -> Result<(), Failure> {
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level(level, FeatureLevel::V5, feature)
+        check_level(level, needed, feature)
     }
 
     /// Commits an audit row for a change to the cluster. Call this before making the change, so that no change goes
@@ -122,9 +120,4 @@ impl Operator {
         propose(&self.reader.context, None, record, Vec::new()).await?;
         Ok(())
     }
-}
-
-/// Fails if `level` is below 3, naming `feature` in the error.
-fn check_level_3(level: FeatureLevel, feature: &str) -> Result<(), Failure> {
-    check_level(level, FeatureLevel::V3, feature)
 }

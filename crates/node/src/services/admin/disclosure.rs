@@ -326,7 +326,9 @@ impl Disclosure {
         let (Some(actor), context) = (&self.actor, &self.reader.context) else {
             return Ok(());
         };
-        if context.peers.levels.cluster.get() < FeatureLevel::V3 && !interface.is_empty() {
+        if context.peers.levels.cluster.get() < FeatureLevel::AUDIT_INTERFACES
+            && !interface.is_empty()
+        {
             (detail, interface) = (format!("interface {interface}: {detail}"), "");
         }
         if detail.len() > DETAIL_BYTES_MAX {

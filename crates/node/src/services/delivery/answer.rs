@@ -73,7 +73,7 @@ impl Answers {
                         continue;
                     }
                 };
-            if level < FeatureLevel::V5 {
+            if level < FeatureLevel::SETTLEMENTS {
                 command.reply = None;
             }
             let is_ack = matches!(command.kind, AnswerKind::Ack) && command.reply.is_none();
@@ -165,14 +165,14 @@ fn command_of(
         );
         return Err(Failure::new(Reason::NotReleased, text));
     }
-    let began_index = if level >= FeatureLevel::V8 {
+    let began_index = if level >= FeatureLevel::CIRCUIT_BREAKER {
         granted.began_index
     } else {
         0
     };
     let interface = granted.interface;
     let destination = granted.destination;
-    let is_rejection = level >= FeatureLevel::V5
+    let is_rejection = level >= FeatureLevel::LATE_REJECTIONS
         && answer
             .reply
             .as_ref()
@@ -181,7 +181,7 @@ fn command_of(
     let habits = answer.reply.as_ref().and_then(|reply| reply.habits);
     let is_missing = answer.reply.as_ref().is_some_and(|reply| reply.is_missing);
     if let Some(reply) = &mut answer.reply {
-        reply.is_implied &= level >= FeatureLevel::V8;
+        reply.is_implied &= level >= FeatureLevel::RECEIVER_HABITS;
     }
     let reply = answer.reply.map(reply_of).transpose()?;
     if let Some(v1::answer::Answer::Ack(ack)) = &mut answer.answer {
@@ -202,7 +202,7 @@ fn command_of(
             }));
         }
         if sequence > granted.checkpoint
-            && level >= FeatureLevel::V7
+            && level >= FeatureLevel::AWAITED_REPLIES
             && (awaited.is_some() || habits.is_some() || is_missing)
         {
             notes.push(Command::TrackReplies(Box::new(TrackReplies {
@@ -227,7 +227,7 @@ fn command_of(
             0
         };
     }
-    if level < FeatureLevel::V7
+    if level < FeatureLevel::RECEIVER_BEHIND
         && let Some(v1::answer::Answer::Unavailable(unavailable)) = &mut answer.answer
     {
         unavailable.stored = None;

@@ -118,7 +118,7 @@ impl Pump {
             idle_after: (idle_ms > 0).then(|| Duration::from_millis(idle_ms.into())),
             position: wanted.position,
             stores_positions: stores_positions
-                && self.stream.context.peers.levels.cluster.get() >= FeatureLevel::V8,
+                && self.stream.context.peers.levels.cluster.get() >= FeatureLevel::POSITION_CHECKS,
             last_seen: Arc::clone(&self.last_seen),
             push: self.push.clone(),
         })
@@ -154,7 +154,11 @@ impl Pump {
 }
 
 fn check_claim(event: &SubscribeEvent, prefix: &str, level: FeatureLevel) -> Result<(), Failure> {
-    check_level(level, FeatureLevel::V8, "subscribing to a prefix")?;
+    check_level(
+        level,
+        FeatureLevel::PREFIX_SUBSCRIPTIONS,
+        "subscribing to a prefix",
+    )?;
     if !event.interface.is_empty() || event.position.is_some() {
         return Err(Failure::field(
             "prefix",

@@ -55,7 +55,7 @@ impl Reports {
         prefix_bytes: u8,
     ) -> Result<(Self, Vec<Command>), Failure> {
         let context = &stream.context;
-        let has_sources = context.peers.levels.cluster.get() >= FeatureLevel::V8;
+        let has_sources = context.peers.levels.cluster.get() >= FeatureLevel::CIRCUIT_BREAKER;
         let mut plan = Vec::with_capacity(reports.len());
         let mut commands = Vec::with_capacity(reports.len());
         let mut last: Option<(Arc<InterfaceConfig>, Arc<InterfaceView>)> = None;

@@ -105,7 +105,9 @@ pub(super) async fn matching(
     }
     let query: Query = parse_query(uri)?;
     let mut filter = filter_of(visitor, &query)?;
-    if start == Start::Processing && ordo_model::resend::has_level_8(&visitor.admin()).await? {
+    if start == Start::Processing
+        && ordo_model::resend::has_processing_time_filters(&visitor.admin()).await?
+    {
         filter.processed_from_ms = std::mem::take(&mut filter.accepted_from_ms);
     }
     let repair = repair_of(visitor, &query, form, kind).await?;

@@ -153,7 +153,7 @@ impl Operator {
                 reason: request.reason.map(hold_reason_of).transpose()?,
             })),
             (Change::Resume(request), Some(_)) => {
-                check_level(level, FeatureLevel::V8, "resuming in batches")?;
+                check_level(level, FeatureLevel::BATCHED_HOLDS, "resuming in batches")?;
                 Ok(Prepared::Resume(request))
             }
             (change, None) => Err(unknown_interface(name_of(&change))),
@@ -237,7 +237,7 @@ fn held_destination(
     current: &Current,
     level: FeatureLevel,
 ) -> Result<Option<DestinationNumber>, Failure> {
-    check_level(level, FeatureLevel::V8, "a batch of holds")?;
+    check_level(level, FeatureLevel::BATCHED_HOLDS, "a batch of holds")?;
     match current.config.destination_number(name) {
         None if !name.is_empty() => Err(unknown_destination(interface, name)),
         number => Ok(number),

@@ -53,10 +53,10 @@ impl Consumer {
         }
         let sequence = sequence_of("sequence", request.sequence)?;
         let level = self.reader.read(false, |view| view.state.level()).await?;
-        let is_level_5 = level >= FeatureLevel::V5;
+        let has_settlements = level >= FeatureLevel::SETTLEMENTS;
         let reply = request
             .reply
-            .filter(|reply| is_level_5 && !reply.body.is_empty());
+            .filter(|reply| has_settlements && !reply.body.is_empty());
         let code = request.code.clone();
         let reply = reply
             .map(|reply| reply_of(v1::ReceiverReply { code, ..reply }))
@@ -85,10 +85,10 @@ impl Consumer {
             );
             return Err(Failure::new(Reason::CapReached, text));
         }
-        let is_rejection = is_level_5
+        let is_rejection = has_settlements
             && !request.is_withdrawn
             && (request.is_rejection || is_rejection_code(&request.code));
-        let origin = if is_rejection && level >= FeatureLevel::V7 {
+        let origin = if is_rejection && level >= FeatureLevel::KEPT_LATE_REJECTIONS {
             let read = move |store: &StateStore| store.record(interface, sequence);
             let record = self.reader.read_store(read).await?;
             record.map(|record| record.body_of(sequence).origin())
@@ -127,7 +127,7 @@ impl Consumer {
             }
         }
         let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level(level, FeatureLevel::V7, "tracking replies")?;
+        check_level(level, FeatureLevel::AWAITED_REPLIES, "tracking replies")?;
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self
             .place(&request.interface, &request.interface_id, name)
@@ -171,7 +171,11 @@ impl Consumer {
             return Err(Failure::field("sequence", text));
         }
         let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level(level, FeatureLevel::V6, "counting unmatched rejections")?;
+        check_level(
+            level,
+            FeatureLevel::UNMATCHED_REJECTIONS,
+            "counting unmatched rejections",
+        )?;
         let (interface, destination) = self
             .reader
             .place(&request.interface, &request.destination)

@@ -114,7 +114,9 @@ impl Operator {
         let mut found = selected.found;
         let mut by_origin = self
             .reader
-            .read(true, |view| view.state.level() >= FeatureLevel::V3)
+            .read(true, |view| {
+                view.state.level() >= FeatureLevel::REDRIVES_BY_ORIGIN
+            })
             .await?;
         let mut applied = None;
         if !request.dry_run && !found.is_empty() {

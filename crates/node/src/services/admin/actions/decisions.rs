@@ -50,8 +50,11 @@ impl Operator {
                 .read_interface(&request.interface, true, is_delayed)
                 .await?
             {
-                self.require_level_3("retrying a delayed message now")
-                    .await?;
+                self.require_level(
+                    FeatureLevel::RETRY_DELAYED,
+                    "retrying a delayed message now",
+                )
+                .await?;
             }
         }
         let with_hint = |mut failure: Failure| {
@@ -96,8 +99,11 @@ impl Operator {
             .find(&request.interface, &request.destination)
             .await?;
         if destination.is_some() {
-            self.require_level_3("holding a key for a destination")
-                .await?;
+            self.require_level(
+                FeatureLevel::DESTINATION_POLICIES,
+                "holding a key for a destination",
+            )
+            .await?;
         }
         let key = match key {
             Some(key) => key,
@@ -186,7 +192,11 @@ impl Operator {
             Ok(v1::Decision::Skip) => Ok(Decision::Skip),
             Ok(v1::Decision::BypassBreaker) => {
                 let level = self.reader.read(false, |view| view.state.level()).await?;
-                check_level(level, FeatureLevel::V8, "bypassing a circuit breaker")?;
+                check_level(
+                    level,
+                    FeatureLevel::CIRCUIT_BREAKER,
+                    "bypassing a circuit breaker",
+                )?;
                 Ok(Decision::BypassBreaker)
             }
             Ok(v1::Decision::Edit) => {

@@ -8,8 +8,8 @@ use crate::leader::LeaderView;
 use crate::overview::missing_text;
 use ordo_core::access::Role;
 use ordo_core::{
-    Command, DestinationNumber, Interface, MarkReceived, Reply, ResumeDelivery, Sequence,
-    SkipDelivery, Turn,
+    Command, DestinationNumber, FeatureLevel, Interface, MarkReceived, Reply, ResumeDelivery,
+    Sequence, SkipDelivery, Turn,
 };
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
@@ -103,7 +103,8 @@ impl Operator {
         let name = &request.interface;
         let through = Sequence(request.through_sequence);
         let (interface, destination) = self.reader.place(name, &request.destination).await?;
-        self.require_level_3("marking messages as received").await?;
+        self.require_level(FeatureLevel::MARK_RECEIVED, "marking messages as received")
+            .await?;
         let may_skip = move |interface: &Interface, _: &LeaderView<'_>| {
             interface.destination(destination).is_some_and(|state| {
                 through > state.checkpoint && interface.is_held_after_fork(state)

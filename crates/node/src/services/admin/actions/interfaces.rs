@@ -35,7 +35,7 @@ impl Operator {
     ) -> Result<CreateInterface, Failure> {
         validate_interface_name(&request.name)?;
         let mut start = start_of(&request)?;
-        if level < FeatureLevel::V8 {
+        if level < FeatureLevel::COPIED_OPERATOR_HOLDS {
             start.held_like = None;
         }
         let config = interface_config_from_proto(request.config.unwrap_or_default())?;

@@ -2,7 +2,6 @@
 //! switching back or over.
 
 use super::Operator;
-use crate::calls::arguments::check_level;
 use crate::calls::change::unexpected;
 use ordo_core::{
     Command, EndDeliveryHold, FeatureLevel, HoldDelivery, Reply, SetFirstSequence, SetForwarding,
@@ -40,7 +39,8 @@ impl Operator {
         let (interface, destination) = self.reader.find(name, &request.destination).await?;
         let reason = request.reason.clone().map(hold_reason_of).transpose()?;
         if reason.is_some() {
-            self.require_level_5("ending a hold by its reason").await?;
+            self.require_level(FeatureLevel::HOLD_REASONS, "ending a hold by its reason")
+                .await?;
         }
         let end = EndDeliveryHold {
             reason,
@@ -72,7 +72,9 @@ impl Operator {
             interface,
             first_sequence,
         });
-        self.change_at_level_4("first_sequence", set).await?;
+        self.require_level(FeatureLevel::MIGRATION, "first_sequence")
+            .await?;
+        self.change(set).await?;
         let interface = Some(self.reader.get(&request.interface, true).await?);
         Ok(v1::SetFirstSequenceResponse { interface })
     }
@@ -87,7 +89,8 @@ impl Operator {
             forwarding: request.forwarding,
         });
         let feature = "switching an interface back or over";
-        match self.change_at_level_4(feature, set).await? {
+        self.require_level(FeatureLevel::MIGRATION, feature).await?;
+        match self.change(set).await? {
             Reply::Changed { changed } => Ok(v1::SetForwardingResponse {
                 interface: Some(self.reader.get(&request.interface, true).await?),
                 changed,
@@ -102,20 +105,14 @@ impl Operator {
         &self,
         command: Command,
     ) -> Result<(Vec<String>, Vec<(String, String)>), Failure> {
-        match self.change_at_level_4("an operator hold", command).await? {
+        self.require_level(FeatureLevel::OPERATOR_HOLDS, "an operator hold")
+            .await?;
+        match self.change(command).await? {
             Reply::OperatorHolds {
                 destinations,
                 ended,
             } => Ok((destinations, ended)),
             other => Err(unexpected(&other)),
         }
-    }
-
-    /// Proposes a command that needs feature level 4. The level is checked first, because a node of version 0.2 could
-    /// not decode the log entry.
-    async fn change_at_level_4(&self, feature: &str, command: Command) -> Result<Reply, Failure> {
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level(level, FeatureLevel::V4, feature)?;
-        self.change(command).await
     }
 }

@@ -77,7 +77,7 @@ impl Versions {
     }
 
     pub(super) fn are_compared_as_a_whole(&self) -> bool {
-        self.level >= FeatureLevel::V7 && self.fingerprints.len() > 1
+        self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON && self.fingerprints.len() > 1
     }
 
     /// Returns the sequence of the finished version that `call` repeats, when the order is not open. Fails if the order
@@ -87,14 +87,17 @@ impl Versions {
         let Some((Sequence(newest), fingerprint)) = self.fingerprints.first() else {
             return Err(Failure::from(&Refusal::UnknownOrder(order)));
         };
-        if self.level < FeatureLevel::V3 {
+        if self.level < FeatureLevel::ORDER_CORRECTIONS {
             // Below feature level 3 no fingerprint is stored, so any call counts as a repeat.
             return Ok(*newest);
         }
         // A finish without a digest gives only the item count. That cannot distinguish a repeat from a new order with
         // other items, which were abandoned or lost in a restore.
         let names_no_contents = matches!(call, Call::Finish { sha256, .. } if sha256.is_empty());
-        if self.level >= FeatureLevel::V7 && self.is_reusable && names_no_contents {
+        if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON
+            && self.is_reusable
+            && names_no_contents
+        {
             let text = format!(
                 "order {order} is not open, and this call may or may not repeat sequence {newest}; begin it again"
             );
@@ -119,7 +122,9 @@ impl Versions {
     /// cannot be used for this, because it depends on the sequence in which the items arrived.
     pub(super) fn look_up(&self, calls: &[Call]) -> Lookup {
         match self.find(calls) {
-            Some(sequence) if self.level >= FeatureLevel::V7 => Lookup::Found(sequence),
+            Some(sequence) if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON => {
+                Lookup::Found(sequence)
+            }
             None if self.stores_ids => Lookup::Absent,
             _ => Lookup::Skipped,
         }

@@ -289,9 +289,9 @@ impl Producer {
         let claim = claims.claim(vec![(interface, order)]).await;
         let versions = self.versions(view, order).await?;
         let level = versions.level;
-        if level < FeatureLevel::V4 {
+        if level < FeatureLevel::ORDER_TRACE_HEADERS {
             compared.clone_from(&headers);
-        } else if level >= FeatureLevel::V5 {
+        } else if level >= FeatureLevel::UNORDERED_HEADER_DIGESTS {
             compared.sort_by(|a, b| a.name.cmp(&b.name));
         }
         let bytes = payload.len() as u64;
@@ -313,7 +313,9 @@ impl Producer {
         let fingerprint = fingerprint::of(&sha256, &compared, open.row.key.as_ref(), digests);
         // The usual digest does not cover the key, so a correction of only the key would be mistaken for a repeat. In
         // that case, hash the fingerprint instead.
-        let digest = if level >= FeatureLevel::V7 && versions.find(&calls[1..]).is_some() {
+        let digest = if level >= FeatureLevel::WHOLE_ORDER_COMPARISON
+            && versions.find(&calls[1..]).is_some()
+        {
             digest(&fingerprint, &[])
         } else {
             digest(&payload, &compared)

@@ -48,7 +48,11 @@ impl Operator {
                 (interface.id, view.state.level())
             });
         let (id, level) = read.await?;
-        check_level(level, FeatureLevel::V7, "abandoning or accepting a repair")?;
+        check_level(
+            level,
+            FeatureLevel::CHECKED_REPAIRS,
+            "abandoning or accepting a repair",
+        )?;
         match self.change(manage(id, step)).await? {
             Reply::Changed { changed } => Ok(v1::EndRepairResponse { changed }),
             other => Err(unexpected(&other)),

@@ -8,8 +8,8 @@ use crate::leader::LeaderView;
 use crate::queries::overtaken::{Again, earliest_origins};
 use ordo_core::{
     Command, Destination, DestinationNumber, DestinationSet, DismissFinalRejections,
-    DismissRejections, EventKind, EventRow, Interface, InterfaceId, Refusal, Reply, Resend,
-    ResendMessage, Sequence, Status,
+    DismissRejections, EventKind, EventRow, FeatureLevel, Interface, InterfaceId, Refusal, Reply,
+    Resend, ResendMessage, Sequence, Status,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
@@ -127,7 +127,8 @@ impl Operator {
         &self,
         request: v1::DismissRejectionsRequest,
     ) -> Result<v1::DismissRejectionsResponse, Failure> {
-        self.require_level_5("dismissing late rejections").await?;
+        self.require_level(FeatureLevel::LATE_REJECTIONS, "dismissing late rejections")
+            .await?;
         let command = if request.final_rejections {
             self.dismissal_of_final_rejections(&request).await?
         } else {
@@ -151,7 +152,7 @@ impl Operator {
         }
         let sequences = sequences_of(&request.sequences, 1)?;
         let level = self.reader.read(false, |view| view.state.level()).await?;
-        let needed = ordo_core::FeatureLevel::FINAL_REJECTIONS;
+        let needed = FeatureLevel::FINAL_REJECTIONS;
         super::check_level(level, needed, "dismissing final rejections")?;
         let (interface, destination) = self
             .reader
@@ -183,7 +184,7 @@ impl Operator {
             let level = self.reader.read(false, |view| view.state.level()).await?;
             super::check_level(
                 level,
-                ordo_core::FeatureLevel::V7,
+                FeatureLevel::AWAITED_REPLIES,
                 "dismissing overdue replies",
             )?;
             Command::DismissOverdue(ordo_core::DismissOverdue {
@@ -200,7 +201,7 @@ impl Operator {
             let level = self.reader.read(false, |view| view.state.level()).await?;
             super::check_level(
                 level,
-                ordo_core::FeatureLevel::V6,
+                FeatureLevel::UNMATCHED_REJECTIONS,
                 "dismissing unmatched rejections",
             )?;
             Command::DismissUnmatched(ordo_core::DismissUnmatched {

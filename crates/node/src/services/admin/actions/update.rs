@@ -1,7 +1,7 @@
 //! Updates an interface's configuration. With a field mask, only the named settings change. Without one, the settings
 //! that an older client does not know keep their values.
 
-use super::{Operator, check_level_3};
+use super::Operator;
 use crate::calls::arguments::check_level;
 use ordo_core::{
     Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Refusal, Reply, UpdateInterface,
@@ -64,7 +64,7 @@ impl Update {
         let config = interface_config_from_proto(config)?;
         let live = request
             .live
-            .then_some((FeatureLevel::V6, "a live change of stages"));
+            .then_some((FeatureLevel::LIVE_STAGE_CHANGES, "a live change of stages"));
         for (needed, setting) in config.needed_levels().chain(live) {
             check_level(level, needed, setting)?;
         }
@@ -76,10 +76,14 @@ impl Update {
             destinations.any(|destination| config.destination_number(&destination.name).is_none());
         let discard = request.discard && removes_destinations;
         if discard {
-            check_level_3(level, "removing a destination with its backlog")?;
+            check_level(
+                level,
+                FeatureLevel::DESTINATION_REMOVAL,
+                "removing a destination with its backlog",
+            )?;
         }
-        let renumbers =
-            level >= FeatureLevel::V8 && current.config.with_placeholders(&config, level).is_none();
+        let renumbers = level >= FeatureLevel::DESTINATION_PLACEHOLDERS
+            && current.config.with_placeholders(&config, level).is_none();
         let command = UpdateInterface {
             interface: current.id,
             config_version: request.config_version,
