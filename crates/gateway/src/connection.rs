@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use ordo_wire::phrases::gateway::{CONNECTION_FAILED, NOT_READ, WITHIN};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -71,7 +72,7 @@ pub(crate) enum ReadError {
     #[error(transparent)]
     Frame(FrameError),
     /// The connection failed.
-    #[error("the connection failed: {0}")]
+    #[error("{CONNECTION_FAILED}: {0}")]
     Io(io::Error),
 }
 
@@ -102,10 +103,10 @@ pub(crate) enum WriteError {
     )]
     Unframable { byte: u8, position: usize },
     /// The peer stopped reading, and the write made no progress for this long.
-    #[error("the peer did not read the message within {0:?}")]
+    #[error("{NOT_READ}{WITHIN}{0:?}")]
     Slow(Duration),
     /// The connection failed.
-    #[error("the connection failed: {0}")]
+    #[error("{CONNECTION_FAILED}: {0}")]
     Io(io::Error),
 }
 

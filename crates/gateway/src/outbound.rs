@@ -35,11 +35,6 @@ const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 /// Pause before retrying a delivery that the client library did not allow to begin, for example during a hold.
 pub(crate) const BEGIN_AGAIN: Duration = Duration::from_millis(200);
 
-/// Reason given when the cluster has been silent for so long that another consumer may hold the grant.
-pub(crate) const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
-/// Reason given for a message that is still in flight when the gateway's shutdown timeout expires.
-pub(crate) const CUT_OFF: &str = "given up: the gateway stopped before the receiver answered";
-
 /// Prefixes the reason for an outage with the receiver's address, unless the reason already contains it. `ordo status`
 /// groups interfaces by that address.
 pub(crate) fn with_address(address: &str, reason: &str) -> String {

@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, unfold};
 pub use ordo_tls::Io;
+use ordo_wire::phrases::gateway::{DNS, DNS_SILENT, NO_CONNECTION_TO, WITHIN};
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
@@ -76,13 +77,15 @@ impl Sockets for SystemSockets {
             let deadline = Instant::now() + limit;
             let resolved: Vec<SocketAddr> = match timeout_at(deadline, lookup_host(address)).await {
                 Ok(Ok(resolved)) => resolved.collect(),
-                Ok(Err(error)) => return Err(format!("no connection to {address}: DNS: {error}")),
-                Err(_) => return Err(format!("no connection to {address}: DNS does not answer")),
+                Ok(Err(error)) => {
+                    return Err(format!("{NO_CONNECTION_TO}{address}: {DNS}: {error}"));
+                }
+                Err(_) => return Err(format!("{NO_CONNECTION_TO}{address}: {DNS_SILENT}")),
             };
             match timeout_at(deadline, TcpStream::connect(&resolved[..])).await {
                 Ok(Ok(stream)) => Ok(tcp::split(prepared(stream))),
-                Ok(Err(error)) => Err(format!("no connection to {address}: {error}")),
-                Err(_) => Err(format!("no connection to {address} within {limit:?}")),
+                Ok(Err(error)) => Err(format!("{NO_CONNECTION_TO}{address}: {error}")),
+                Err(_) => Err(format!("{NO_CONNECTION_TO}{address}{WITHIN}{limit:?}")),
             }
         })
     }

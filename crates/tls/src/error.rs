@@ -1,6 +1,7 @@
 //! The errors from loading TLS files and from handshakes, with human-readable causes.
 
 use crate::certificate::date;
+use ordo_wire::phrases::gateway::HANDSHAKE_FAILED;
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 use std::sync::Arc;
@@ -102,7 +103,7 @@ impl Cause {
 
 /// A TLS handshake failed. Any text taken from the other end's certificate is quoted and escaped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("TLS handshake failed: {text}")]
+#[error("{HANDSHAKE_FAILED}: {text}")]
 pub struct HandshakeError {
     /// The category of the failure.
     pub cause: Cause,

@@ -7,10 +7,6 @@ use ordo_core::{
     ReplyKey, Sequence,
 };
 
-/// The name of the gateway setting that a relay mentions in its reason for a delay when the receiver accepts too few
-/// connections. Nodes look for this text to recognize that case.
-pub const CONNECTIONS_SETTING: &str = "send.connections";
-
 /// Converts the reply that message `sequence` awaits to the form used in commands: (sequence, key that identifies the
 /// reply, milliseconds until the reply is overdue).
 #[must_use]

@@ -18,6 +18,7 @@ pub mod limits;
 pub mod mask;
 pub mod migration;
 pub mod order;
+pub mod phrases;
 mod preset;
 pub mod reason_id;
 pub mod request;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ordo_tls::HandshakeError;
+use ordo_wire::phrases::gateway::NO_CONNECTION_TO;
 
 use crate::seams::{Dialed, Sockets};
 use crate::tls::TlsClient;
@@ -33,6 +34,6 @@ impl Tcp {
         if let Some(tls) = &self.tls {
             tls.count_failure(error);
         }
-        format!("no connection to {}: {error}", self.address)
+        format!("{NO_CONNECTION_TO}{}: {error}", self.address)
     }
 }

@@ -6,6 +6,7 @@ use ordo_client::ReceiverReply;
 use ordo_client::proto::ReplyQuery;
 use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
 use ordo_hl7::msh::{Msh, is_blank};
+use ordo_wire::phrases::gateway::RECEIVER_ANSWERED;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::header::Header;
@@ -121,9 +122,9 @@ impl Reply {
     pub(super) fn sentence(&self) -> String {
         let ReceivedAck { code, text, .. } = &self.ack;
         if text.is_empty() {
-            format!("the receiver answered {code} without a reason")
+            format!("{RECEIVER_ANSWERED}{code} without a reason")
         } else {
-            format!("the receiver answered {code}: {text}")
+            format!("{RECEIVER_ANSWERED}{code}: {text}")
         }
     }
 }

@@ -12,6 +12,7 @@ use ordo_client::{
     Admin, Answer, ConsumeError, Consumer, Delivery, Held, PrefixEvent, ReceiverReply, RelayEvent,
     Subscription,
 };
+use ordo_wire::phrases::gateway::{CUT_OFF, REVOKED};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -23,7 +24,7 @@ use super::late_replies::{LateReplies, persistently};
 use super::machine::{ConnectionId, InterfaceId, Job, Machine, Output};
 use super::resubscribe::Resubscribe;
 use super::socket::{Event, Socket};
-use super::{Address, CUT_OFF, REVOKED, comes_again_within};
+use super::{Address, comes_again_within};
 use crate::config::{Await, OutboundConfig, SendConfig};
 use crate::denials::Denials;
 use crate::metrics::{Direction, Metrics, Waiting};

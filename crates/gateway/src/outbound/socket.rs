@@ -10,6 +10,9 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_client::Delivery;
 use ordo_tls::{Cause, HandshakeError, Io};
+use ordo_wire::phrases::gateway::{
+    CLOSED, CONNECTION_FAILED, NO_ACKNOWLEDGEMENT, TCP_UNACKNOWLEDGED, WITHIN,
+};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -31,8 +34,6 @@ const AHEAD_MAX: usize = 100_000;
 /// reply that crossed the close.
 pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 const UNSOLICITED: &str = "the receiver keeps sending unsolicited data";
-const UNREAD: &str = "the receiver closed the connection without reading the message";
-const UNACKNOWLEDGED: &str = "TCP got no acknowledgement";
 
 type Writes = mpsc::UnboundedReceiver<Arc<Delivery>>;
 
@@ -169,7 +170,7 @@ impl Session<'_> {
             TransitState::Pending => {}
             TransitState::Dead => {
                 return Err(End::Dead(format!(
-                    "the connection failed: {UNACKNOWLEDGED} within {limit:?}"
+                    "{CONNECTION_FAILED}: {TCP_UNACKNOWLEDGED}{WITHIN}{limit:?}"
                 )));
             }
         }
@@ -273,7 +274,7 @@ impl Session<'_> {
             return end;
         }
         if self.transit.is_pending() || (self.is_unanswered && self.transit.is_reset()) {
-            End::Failed(UNREAD.into())
+            End::Failed(format!("{CLOSED} without reading the message"))
         } else {
             End::Closed
         }
@@ -287,7 +288,7 @@ fn describe(error: &ReadError) -> String {
         }
         ReadError::Frame(_) => format!("the reply is not a valid MLLP frame: {error}"),
         ReadError::Idle | ReadError::Slow(_) | ReadError::Io(_) => {
-            format!("no acknowledgement: {error}")
+            format!("{NO_ACKNOWLEDGEMENT}: {error}")
         }
     }
 }

@@ -9,6 +9,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::Full;
 use ordo_client::Uuid;
+use ordo_wire::phrases::gateway::{ENDPOINT_RESPONDED, NO_RESPONSE, WITHIN};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
@@ -183,10 +184,7 @@ impl Endpoint {
         let address = self.address();
         let status = response.status;
         let name = status.canonical_reason().unwrap_or("(unknown status)");
-        let reason = format!(
-            "{address}: the endpoint responded {} {name}",
-            status.as_str()
-        );
+        let reason = format!("{address}: {ENDPOINT_RESPONDED}{} {name}", status.as_str());
         match response.own_reason() {
             Some(text) => format!("{reason}: {text}"),
             None if self.lacks_outcome(response) => {
@@ -305,8 +303,8 @@ impl Slot<'_> {
         }
         let limit = endpoint.config.timeout;
         let deadline = Instant::now() + limit;
-        let late = |_| format!("no complete response within {limit:?}");
-        let broken = |error| format!("no complete response: {}", describe(&error));
+        let late = |_| format!("{NO_RESPONSE}{WITHIN}{limit:?}");
+        let broken = |error| format!("{NO_RESPONSE}: {}", describe(&error));
         self.sent = true;
         let head = timeout_at(deadline, connection.send(endpoint.request(post))).await;
         let head = head

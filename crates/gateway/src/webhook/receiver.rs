@@ -14,6 +14,7 @@ use ordo_client::{
     Answer, CallError, ConsumeError, Delivery, GrantState, Offer, Position, PrefixEvent,
     ReceiverReply, RelayEvent, Subscription, Uuid,
 };
+use ordo_wire::phrases::gateway::{CUT_OFF, REVOKED};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -26,9 +27,7 @@ use crate::config::{OnStatus, SendConfig};
 use crate::metrics::{Direction, Waiting};
 use crate::outbound::directory::{Found, interfaces, options};
 use crate::outbound::resubscribe::Resubscribe;
-use crate::outbound::{
-    self, BEGIN_AGAIN, CUT_OFF, REVOKED, Shared, comes_again_within, is_withdrawn,
-};
+use crate::outbound::{self, BEGIN_AGAIN, Shared, comes_again_within, is_withdrawn};
 
 /// One `[[send]]` with a URL: the state that the senders of all its interfaces share.
 pub(crate) struct Receiver {

@@ -8,6 +8,7 @@ use http::header::TRAILER;
 use http::{HeaderMap, StatusCode};
 use ordo_client::{Assignment, Cluster, Outcome, Uuid, WorkError};
 use ordo_server::http_content::{check_plain, is_multipart, message_headers};
+use ordo_wire::phrases::gateway::CUT_OFF;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,6 @@ use super::hl7;
 use crate::config::{OnStatus, StageConfig};
 use crate::denials::Denials;
 use crate::gateway::NAME;
-use crate::outbound::CUT_OFF;
 use crate::outbound::resubscribe::RESUBSCRIBE_DENIED;
 
 /// Time by which an assignment's lease may be extended beyond the request timeout: enough for the slowest connect and

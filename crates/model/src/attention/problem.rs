@@ -1,11 +1,12 @@
 //! A problem that needs attention: its cause, severity, affected interfaces and remedies.
 
 use ordo_client::proto::{self, ProblemKind};
+use ordo_wire::phrases::is_error_queue_report;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::remedies::{self, Remedy};
-use super::sentences::sentence;
+use super::sentences::{headline, is_unanswered, sentence};
 use crate::word;
 
 const ALL_IN_OUTAGE: &str =
@@ -48,6 +49,12 @@ pub struct Problem {
     pub kind: String,
     /// What is wrong, for people. It includes the beginning of `reason`.
     pub sentence: String,
+    /// The sentence without the reason and the waiting messages. Empty for a problem of nodes or of the cluster.
+    #[serde(skip)]
+    pub headline: String,
+    /// True if the receiver is known not to have answered, as opposed to having reported that it is unavailable.
+    #[serde(skip)]
+    pub is_unanswered: bool,
     /// What the nodes report about a problem of the cluster.
     pub details: Vec<String>,
     /// The stage that it is in; empty for none.
@@ -154,6 +161,12 @@ impl Problem {
             },
             kind: word(kind.as_str_name(), "PROBLEM_KIND_"),
             sentence: sentence(own.as_ref().unwrap_or(&wire), now_ms),
+            headline: headline(
+                own.as_ref().unwrap_or(&wire),
+                wire.waiting.saturating_sub(share.waiting),
+                now_ms,
+            ),
+            is_unanswered: is_unanswered(&wire),
             details: Vec::new(),
             cause: match kind {
                 ProblemKind::DeadLetters => word(wire.cause().as_str_name(), "DEAD_LETTER_CAUSE_"),
@@ -170,7 +183,7 @@ impl Problem {
                 interfaces: share.interfaces,
             },
             troubleshooting: match kind {
-                ProblemKind::DeadLetters if remedies::is_of_error_queue(&wire.reason) => {
+                ProblemKind::DeadLetters if is_error_queue_report(&wire.reason) => {
                     "messages-are-on-a-bridges-error-queue"
                 }
                 kind => troubleshooting(kind),

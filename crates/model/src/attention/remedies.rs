@@ -4,6 +4,7 @@
 mod dependency;
 
 use ordo_client::proto::{self, ProblemKind};
+use ordo_wire::phrases::{gateway, is_error_queue_report, restore_hold, sender_refused};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -14,9 +15,6 @@ use crate::command::{about, hold_with, option, scope};
 use crate::holds::{HoldAction, HoldSelection};
 use crate::instance;
 use crate::resume::KEEP_OPERATOR_HOLD;
-
-/// The start of a problem's reason when a gateway has refused a message as too large.
-const OVERSIZED: &str = "limited to";
 
 /// The text appended to a remedy's purpose if the command restores per-key order by delivering later messages again.
 const REPEATING: &str = ", and repeat the later delivered messages of their keys";
@@ -37,12 +35,6 @@ impl Remedy {
             command: command.into(),
         }
     }
-}
-
-/// Returns true if `reason` belongs to a dead letter with which a JMS bridge reports that it moved messages to the
-/// broker's error queue. Redriving such a dead letter would only repeat the report.
-pub(super) fn is_of_error_queue(reason: &str) -> bool {
-    reason.starts_with("route ") && reason.contains(" moved messages to the error queue ")
 }
 
 /// Returns advice on the steps that no command can perform, or an empty string if there is none.
@@ -137,7 +129,7 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
             "Resolve what blocks the oldest message, add workers, or raise --window."
         }
         ProblemKind::BacklogFull => "Restore the slowest destination, or raise --backlog.",
-        ProblemKind::SenderRefused if problem.reason.starts_with(OVERSIZED) => {
+        ProblemKind::SenderRefused if problem.reason.starts_with(sender_refused::OVERSIZED) => {
             "Raise each limit that is too low, and have the sender send the message again."
         }
         ProblemKind::SenderRefused => "The refused messages wait at their sender.",
@@ -215,7 +207,7 @@ pub(super) fn add_release(problems: &mut [Problem], prefix: &str) {
 
 /// Returns true if a restore hold includes ingest. `held` is the problem's reason, which names what is held.
 fn is_ingest_held(held: &str) -> bool {
-    held.starts_with("ingest")
+    matches!(held, restore_hold::INGEST | restore_hold::BOTH)
 }
 
 /// Returns the purpose and the command-line option of the next step in ending a restore hold. Ingest is released first,
@@ -353,15 +345,17 @@ impl Commands<'_> {
             }
             ProblemKind::Paused => vec![self.for_first("Resume it", "interface resume", "")],
             ProblemKind::SenderRefused => match self.problem.reason.as_str() {
-                "paused" | "draining" => vec![self.for_first("Resume it", "interface resume", "")],
-                reason if reason.starts_with(OVERSIZED) => {
+                sender_refused::PAUSED | sender_refused::DRAINING => {
+                    vec![self.for_first("Resume it", "interface resume", "")]
+                }
+                reason if reason.starts_with(sender_refused::OVERSIZED) => {
                     vec![self.for_first(
                         "If the gateway's limit is high enough, or you have raised it and restarted the gateway, raise the interface's",
                         "interface update",
                         " --payload-max 16MiB",
                     )]
                 }
-                "switched back" | "waiting for its first sequence" => {
+                sender_refused::SWITCHED_BACK | sender_refused::FIRST_SEQUENCE_PENDING => {
                     vec![self.for_first("See its state", "interface show", "")]
                 }
                 _ => vec![Remedy::new(
@@ -496,13 +490,16 @@ impl Commands<'_> {
             self.first.turn,
             instance::option(&self.first.instance)
         );
-        self.problem.reason.contains("message #").then(|| {
-            self.for_first(
-                "If the message itself is at fault, skip it",
-                "delivery skip",
-                &options,
-            )
-        })
+        self.problem
+            .reason
+            .contains(gateway::MESSAGE_NUMBER)
+            .then(|| {
+                self.for_first(
+                    "If the message itself is at fault, skip it",
+                    "delivery skip",
+                    &options,
+                )
+            })
     }
 
     /// Suggests dead-lettering the message that keeps suspending a stage or destination. The command omits `--turn`,
@@ -643,7 +640,8 @@ impl Commands<'_> {
         } else {
             String::new()
         };
-        if is_of_error_queue(&self.problem.reason) {
+        // A redrive would only repeat the report.
+        if is_error_queue_report(&self.problem.reason) {
             let purpose =
                 "Once the messages on the error queue are dealt with, discard these reports";
             remedies.push(dlq(purpose, "dlq discard", &instance));

@@ -1,6 +1,7 @@
 //! Describes a problem of interfaces in one sentence.
 
 use ordo_client::proto::{self, DeadLetterCause, ProblemKind};
+use ordo_wire::phrases::gateway;
 use ordo_wire::units::counted;
 
 use crate::span;
@@ -9,17 +10,16 @@ use crate::span;
 const REASON_CHARS_MAX: usize = 200;
 /// Lowercase phrases in gateway and operating system errors which show that the receiver did not respond.
 const UNANSWERED: [&str; 6] = [
-    "no connection to ",
-    "no acknowledgement",
-    "no complete response",
-    "the connection failed",
+    gateway::NO_CONNECTION_TO,
+    gateway::NO_ACKNOWLEDGEMENT,
+    gateway::NO_RESPONSE,
+    gateway::CONNECTION_FAILED,
     "did not read the message",
     "connection refused",
 ];
 
-/// Formats a problem as `500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting):
-/// REASON`.
-pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
+/// Returns the statement of a problem, followed by the numbers of its waiting and parked messages.
+fn statement_with_counts(problem: &proto::Problem, now_ms: u64) -> String {
     let mut text = statement(problem, now_ms);
     if problem.waiting > 0 {
         text += &format!(" ({} waiting)", counted(problem.waiting, "message"));
@@ -28,6 +28,23 @@ pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
         let parked = counted(problem.parked, "later message");
         text += &format!(" ({parked} parked behind held keys)");
     }
+    text
+}
+
+/// Returns the sentence without the reason, for a page that shows the reason and `shown_waiting` on lines of their own.
+/// The counts are left out too, if they would only repeat `shown_waiting`.
+pub(super) fn headline(problem: &proto::Problem, shown_waiting: u64, now_ms: u64) -> String {
+    if problem.parked == 0 && problem.waiting == shown_waiting {
+        statement(problem, now_ms)
+    } else {
+        statement_with_counts(problem, now_ms)
+    }
+}
+
+/// Formats a problem as `500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting):
+/// REASON`.
+pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
+    let mut text = statement_with_counts(problem, now_ms);
     let reason = &problem.reason;
     let is_stated = matches!(
         problem.kind(),
@@ -137,11 +154,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
             "{} is slow or catching up on {who}, where the oldest message has waited{lasting}",
             dependency(problem)
         ),
-        ProblemKind::DeliveryStuck
-            if problem
-                .reason
-                .contains(ordo_wire::awaited::CONNECTIONS_SETTING) =>
-        {
+        ProblemKind::DeliveryStuck if problem.reason.contains(gateway::CONNECTIONS_SETTING) => {
             at_destination("short of connections to its receiver")
         }
         ProblemKind::DeliveryStuck if is_reported_delay(problem) => {
@@ -237,5 +250,19 @@ fn cause(problem: &proto::Problem) -> &'static str {
         DeadLetterCause::DeliveryLosses => ", after consumers were lost",
         DeadLetterCause::Deadline => ", deferred past the deadline",
         DeadLetterCause::HeldKey => ", parked behind a held key",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_timeout_of_the_gateway_counts_as_unanswered() {
+        let problem = proto::Problem {
+            reason: gateway::NOT_READ.to_owned(),
+            ..proto::Problem::default()
+        };
+        assert!(is_unanswered(&problem));
     }
 }

@@ -7,37 +7,46 @@
 use super::scope::Scope;
 use crate::access::Caller;
 use ordo_core::{GIVEN_UP, GIVEN_UP_AFTER_SENDING, split_note};
+use ordo_wire::phrases::gateway;
 use ordo_wire::v1::{self, DeadLetterCause, MessageEventKind, ProblemKind};
 use std::any::Any;
 use std::net::SocketAddr;
 use tonic::Request;
 
 const HIDDEN: &str = "(text for readers only)";
-/// The phrases that the gateway puts before a reply's code in a reason.
-const INTRODUCTIONS: [&str; 2] = ["the receiver answered ", "the endpoint responded "];
-/// The phrases in which the gateway describes an outage. `*` stands for a time span, `@` for an address and `#` for an
-/// interface. Reasons are free text in the protocol, so only text that matches these phrases exactly is shown.
-const OWN_PHRASES: [&str; 19] = [
-    "no connection to @",
-    " within *",
-    "DNS does not answer",
-    "DNS",
-    "TLS handshake failed",
-    "the connection failed",
-    "no acknowledgement",
-    "TCP got no acknowledgement",
-    "no complete response",
-    "the peer did not read the message",
-    "the receiver closed the connection",
-    " without an acknowledgement",
-    "committed, unanswered: the receiver committed the message (CA)",
-    " and has not answered",
-    " and has closed the connection",
-    "; it is not resent automatically",
-    "given up: the grant may have been assigned to another consumer",
-    "given up: the gateway stopped before the receiver answered",
-    "not sent: the shared connection is paused after a failed attempt for interface #",
+/// The phrases with which the gateway introduces a reply's code.
+const INTRODUCTIONS: [&str; 2] = [gateway::RECEIVER_ANSWERED, gateway::ENDPOINT_RESPONDED];
+/// The phrases in which the gateway describes an outage, each with the word that must follow it. Reasons are free text
+/// in the protocol, so only text that is recognized word for word is shown. The first match counts.
+const OWN_PHRASES: [(&str, Option<NextWord>); 19] = [
+    (gateway::NO_CONNECTION_TO, Some(NextWord::Address)),
+    (gateway::WITHIN, Some(NextWord::TimeSpan)),
+    (gateway::DNS_SILENT, None),
+    (gateway::DNS, None),
+    (gateway::HANDSHAKE_FAILED, None),
+    (gateway::CONNECTION_FAILED, None),
+    (gateway::NO_ACKNOWLEDGEMENT, None),
+    (gateway::TCP_UNACKNOWLEDGED, None),
+    (gateway::NO_RESPONSE, None),
+    (gateway::NOT_READ, None),
+    (gateway::CLOSED, None),
+    (gateway::WITHOUT_ACKNOWLEDGEMENT, None),
+    (gateway::COMMITTED, None),
+    (gateway::AND_UNANSWERED, None),
+    (gateway::AND_CLOSED, None),
+    (gateway::NOT_RESENT, None),
+    (gateway::REVOKED, None),
+    (gateway::CUT_OFF, None),
+    (gateway::SHARED_PAUSE, Some(NextWord::InterfaceName)),
 ];
+
+/// The kind of word that completes one of the gateway's phrases.
+#[derive(Clone, Copy)]
+enum NextWord {
+    TimeSpan,
+    Address,
+    InterfaceName,
+}
 
 /// Redacts the reasons in the response to one request. The field has the interfaces whose reasons the caller may see;
 /// `None` if nothing is redacted.
@@ -274,16 +283,16 @@ pub(crate) fn hidden(reason: &str) -> String {
 }
 
 fn after_own_phrase(text: &str) -> Option<&str> {
-    OWN_PHRASES.iter().find_map(|phrase| {
-        let rest = text.strip_prefix(phrase.trim_end_matches(['*', '@', '#']))?;
+    OWN_PHRASES.iter().find_map(|&(phrase, next_word)| {
+        let rest = text.strip_prefix(phrase)?;
         let word = rest.split([' ', ';']).next()?.trim_end_matches(':');
-        let fits = match phrase.chars().last()? {
-            '*' => word
+        let fits = match next_word {
+            Some(NextWord::TimeSpan) => word
                 .strip_suffix('s')
                 .is_some_and(|number| number.trim_end_matches('m').parse::<f64>().is_ok()),
-            '@' => is_address(word, true),
-            '#' => ordo_core::validate_interface_name(word).is_ok(),
-            _ => return Some(rest),
+            Some(NextWord::Address) => is_address(word, true),
+            Some(NextWord::InterfaceName) => ordo_core::validate_interface_name(word).is_ok(),
+            None => return Some(rest),
         };
         fits.then_some(&rest[word.len()..])
     })

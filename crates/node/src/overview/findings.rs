@@ -12,7 +12,8 @@ use ordo_core::{
     DeadLetterKey, DeadLetterPlace, DependencyId, Destination, DestinationNumber, Interface,
     Sequence, Slot, Try, TryKind, Wait,
 };
-use ordo_wire::awaited::CONNECTIONS_SETTING;
+use ordo_wire::phrases::gateway::CONNECTIONS_SETTING;
+use ordo_wire::phrases::{restore_hold, sender_refused};
 use ordo_wire::v1::{self, ProblemKind, Severity};
 
 /// How long a condition that is usually transient must last before it is reported as a problem.
@@ -210,9 +211,9 @@ impl Examination<'_> {
         let interface = self.interface;
         let (what, waiting) = match (interface.is_ingest_held(), interface.is_delivery_held()) {
             (false, false) => return None,
-            (true, false) => ("ingest", 0),
-            (false, true) => ("delivery", self.undelivered()),
-            (true, true) => ("ingest and delivery", self.undelivered()),
+            (true, false) => (restore_hold::INGEST, 0),
+            (false, true) => (restore_hold::DELIVERY, self.undelivered()),
+            (true, true) => (restore_hold::BOTH, self.undelivered()),
         };
         Some(Finding::new(ProblemKind::RestoreHold, 0, waiting).because(what))
     }
@@ -596,15 +597,16 @@ impl Examination<'_> {
         let (reason, lasting) = admitted.refusing()?;
         let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
         let state = match reason {
-            v1::Reason::Paused if interface.forwarding => "switched back",
+            v1::Reason::Paused if interface.forwarding => sender_refused::SWITCHED_BACK,
             v1::Reason::Paused if interface.first_sequence_pending => {
-                "waiting for its first sequence"
+                sender_refused::FIRST_SEQUENCE_PENDING
             }
-            v1::Reason::Paused if config.paused => "paused",
-            v1::Reason::Paused if config.draining => "draining",
-            v1::Reason::NodeFull if !is_halted => "short of capacity",
+            v1::Reason::Paused if config.paused => sender_refused::PAUSED,
+            v1::Reason::Paused if config.draining => sender_refused::DRAINING,
+            v1::Reason::NodeFull if !is_halted => sender_refused::NODE_FULL,
             v1::Reason::TooLarge => &format!(
-                "limited to {} bytes by the gateway's inbound.payload_bytes and to {} by --payload-max,",
+                "{} {} bytes by the gateway's inbound.payload_bytes and to {} by --payload-max,",
+                sender_refused::OVERSIZED,
                 admitted.gateway_bytes_max(),
                 config.payload_bytes_max
             ),

@@ -4,6 +4,7 @@ use super::delays::{Head, dependency_at};
 use super::findings::{Examination, Finding};
 use crate::ids::DestinationKey;
 use ordo_core::{DeadLetterPlace, DependencyId, DestinationNumber};
+use ordo_wire::phrases::gateway::{CONNECTIONS_SETTING, MESSAGE_NUMBER};
 use ordo_wire::v1::ProblemKind;
 
 impl Examination<'_> {
@@ -45,8 +46,7 @@ impl Examination<'_> {
             destination,
         })?;
         let dependency = dependency_at(self.interface, DeadLetterPlace::Destination(destination));
-        let names_cause =
-            delay.contains("message #") || delay.contains(ordo_wire::awaited::CONNECTIONS_SETTING);
+        let names_cause = delay.contains(MESSAGE_NUMBER) || delay.contains(CONNECTIONS_SETTING);
         (names_cause || !self.standstills.is_moving(dependency)).then_some(delay)
     }
 

@@ -10,6 +10,7 @@ use ordo_model::Explanation;
 use ordo_model::attention::Problem;
 use ordo_model::browse::ListedMessage;
 use ordo_model::pipeline::Pipeline;
+use ordo_wire::phrases::restore_hold;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -129,7 +130,7 @@ fn place_of(problem: &Problem) -> Option<Place<'_>> {
         _ if !problem.stage.is_empty() => Place::Stage(&problem.stage),
         _ if !problem.destination.is_empty() => Place::Destination(&problem.destination),
         "dead_letter_cap" => Place::Release,
-        "restore_hold" if problem.reason == "delivery" => Place::Release,
+        "restore_hold" if problem.reason == restore_hold::DELIVERY => Place::Release,
         _ => Place::Ingest,
     })
 }

@@ -1,6 +1,7 @@
 //! Prepares problems for display in the console, each with buttons that lead to a fix.
 
 use ordo_model::attention::{Problem, Severity};
+use ordo_wire::phrases::sender_refused;
 use serde::Serialize;
 
 use super::link;
@@ -60,7 +61,7 @@ pub(super) const fn tone(severity: Severity) -> &'static str {
 pub(super) fn label(problem: &Problem) -> String {
     let kind = match problem.kind.as_str() {
         "head_held" => "message held",
-        "destination_unreachable" if !headline(problem).contains(", unreachable") => "unavailable",
+        "destination_unreachable" if !problem.is_unanswered => "unavailable",
         "head_stuck" => "message stuck",
         "rejected_late" => "rejected after delivery",
         "dead_letter_cap" => "dead letter limit",
@@ -80,17 +81,11 @@ pub(super) fn label(problem: &Problem) -> String {
 /// Returns the problem's description without the reason and the number of waiting messages, which the page shows on
 /// separate lines.
 fn headline(problem: &Problem) -> String {
-    let sentence = problem.sentence.as_str();
     if problem.interfaces == 0 {
-        return capitalized(sentence);
+        capitalized(&problem.sentence)
+    } else {
+        problem.headline.clone()
     }
-    let statement = sentence
-        .split_once(": ")
-        .map_or(sentence, |(statement, _)| statement);
-    let statement = statement.trim_end_matches(", with reasons such as");
-    let waiting = ordo_wire::units::counted(problem.waiting, "message");
-    let short = statement.strip_suffix(&format!(" ({waiting} waiting)"));
-    short.unwrap_or(statement).to_owned()
 }
 
 fn capitalized(text: &str) -> String {
@@ -233,21 +228,26 @@ fn buttons(problem: &Problem) -> Vec<Button> {
                 &[("kind", "consumers")],
             )]
         }
-        ("sender_refused", _) if problem.reason == "switched back" => {
+        ("sender_refused", _) if problem.reason == sender_refused::SWITCHED_BACK => {
             vec![button(
                 "Show interfaces",
                 "/interfaces",
                 &[("state", "forwarding")],
             )]
         }
-        ("sender_refused", _) if problem.reason == "waiting for its first sequence" => {
+        ("sender_refused", _) if problem.reason == sender_refused::FIRST_SEQUENCE_PENDING => {
             vec![button(
                 "Show interfaces",
                 "/interfaces",
                 &[("problem", &problem.id)],
             )]
         }
-        ("sender_refused", _) if !matches!(&*problem.reason, "paused" | "draining") => {
+        ("sender_refused", _)
+            if !matches!(
+                &*problem.reason,
+                sender_refused::PAUSED | sender_refused::DRAINING
+            ) =>
+        {
             vec![button("Show the nodes", "/cluster", &[])]
         }
         ("paused" | "sender_refused", true) => {
@@ -290,11 +290,12 @@ mod tests {
         assert!(!headline.contains("waiting)"), "{headline}");
         assert!(!headline.contains(": "), "{headline}");
         assert_eq!(label(&problem), "Unavailable");
-        let similar = Problem {
-            sentence: "lab has 2 dead letters, with reasons such as: code 7".to_owned(),
-            ..problem
-        };
-        assert_eq!(super::headline(&similar), "lab has 2 dead letters");
+        let mut similar = samples::problem(ProblemKind::DeadLetters, 1);
+        similar.count = 2;
+        similar.reason = "code 7".to_owned();
+        let similar = Problem::new(similar, "", 721_000);
+        assert!(similar.sentence.ends_with(", with reasons such as: code 7"));
+        assert!(!super::headline(&similar).contains("such as"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ordo_client::proto::AwaitedReply;
 use ordo_client::{Answer, Position, ReceiverReply};
 use ordo_hl7::ack::Verdict;
+use ordo_wire::phrases::gateway::{COMMITTED, MESSAGE_NUMBER, NOT_RESENT};
 
 use super::receiver::AskingAcks;
 use super::tables::{Binding, Expects, Flight, Outcome, Progress};
@@ -259,7 +260,10 @@ impl Machine {
         let answer = match meaning {
             OnReply::Unavailable => {
                 let address = &self.to.address;
-                let reason = format!("{address}: message #{sequence}: {}", reply.sentence());
+                let reason = format!(
+                    "{address}: {MESSAGE_NUMBER}{sequence}: {}",
+                    reply.sentence()
+                );
                 // The receiver has said that it did not take the message, so the next try is not a repeat.
                 let after = self.count_failure(id, job, Failure::Unsent);
                 Answer::unavailable(after.min(pause_max), reason)
@@ -327,9 +331,7 @@ impl Machine {
         interface.tries.repeats_waited = u32::MAX;
         self.metrics.unanswered(&interface.name);
         log!(error, self, id, "{HELD_AFTER_COMMIT}");
-        let reason = format!(
-            "committed, unanswered: the receiver committed the message (CA) {what}; it is not resent automatically"
-        );
+        let reason = format!("{COMMITTED}{what}{NOT_RESENT}");
         self.report(id, reason, Failure::Held);
     }
 

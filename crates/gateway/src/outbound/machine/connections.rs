@@ -2,14 +2,16 @@
 //! same code. They differ only in their capacity, and in whether an interface gets a new connection while another
 //! connection is free.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_hl7::msh::is_blank;
+use ordo_wire::phrases::gateway::{CLOSED, NO_ACKNOWLEDGEMENT};
 use tokio::time::Instant;
 
 use super::answers::Failure;
-use super::flights::{CLOSED, PARTING_SILENCES};
+use super::flights::PARTING_SILENCES;
 use super::receiver::ClosesAfter;
 use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent, Tries};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
@@ -36,7 +38,8 @@ const SHORTLY: Duration = Duration::from_secs(1);
 /// A message whose connection broke is retried on new connections. Whenever its count of failures is a multiple of
 /// this, an existing connection may be used instead, in case the receiver serves no new ones.
 const SUSPECT_TRIES: u32 = 4;
-const REPLACED: &str = "no acknowledgement before the connection was replaced";
+static REPLACED: LazyLock<String> =
+    LazyLock::new(|| format!("{NO_ACKNOWLEDGEMENT} before the connection was replaced"));
 
 /// Whether a message may be written to a given connection, which requires that its reply cannot be confused with
 /// another.
@@ -270,10 +273,10 @@ impl Machine {
         } else if may_get_stray {
             self.now + ROUND_TRIP_MAX
         } else {
-            return self.close(id, REPLACED);
+            return self.close(id, &REPLACED);
         };
         let connection = self.connection(id);
-        connection.phase = Phase::Closing(REPLACED);
+        connection.phase = Phase::Closing(&REPLACED);
         connection.read_until = Some(until);
         let waiting = std::mem::take(&mut connection.queue);
         waiting
@@ -306,14 +309,14 @@ impl Machine {
     fn examine_half_closed(&mut self, id: ConnectionId, until: Instant) {
         let is_done = self.parted.contains(&id) && self.withdrawn_reply_due_at(id).is_none();
         if is_done || self.reach_or_wake_at(until, Row::Connection(id)) {
-            self.close(id, REPLACED);
+            self.close(id, &REPLACED);
         }
     }
 
     /// Stops using a connection for new messages. The connection is closed once no reply is expected on it.
     pub(super) fn drain(&mut self, id: ConnectionId) {
         match self.connection(id).phase {
-            Phase::Dialing => self.close(id, REPLACED),
+            Phase::Dialing => self.close(id, &REPLACED),
             phase @ (Phase::Open | Phase::Spent) => {
                 let is_spent = phase == Phase::Spent;
                 self.connection(id).phase = Phase::Draining { is_spent };

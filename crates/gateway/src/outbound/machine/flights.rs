@@ -1,5 +1,8 @@
 //! Ends the tries that get no conclusive reply, because their timeout expires or their connection ends.
 
+use ordo_wire::phrases::gateway::{
+    AND_UNANSWERED, CLOSED, NO_ACKNOWLEDGEMENT, WITHIN, WITHOUT_ACKNOWLEDGEMENT,
+};
 use std::time::Duration;
 
 use super::answers::Failure;
@@ -18,7 +21,6 @@ const FINAL_SILENCE: Duration = Duration::from_millis(20);
 const PROVEN_AFTER: u64 = 32;
 /// The wait for a reply that is possible but not certain to come, as a multiple of `silence_ms`.
 pub(super) const PARTING_SILENCES: u32 = 10;
-pub(super) const CLOSED: &str = "the receiver closed the connection";
 
 impl Machine {
     /// Returns the wait for a reply that is possible but not certain: ten times `silence_ms`, at most `affinity_ms`.
@@ -57,7 +59,7 @@ impl Machine {
         let is_brief = is_consent && header.forwarded.is_some() && is_proven;
         let patience = match &flight.progress {
             Failed if flight.commit.is_some() => {
-                return self.hold_committed(id, "and has not answered since");
+                return self.hold_committed(id, &format!("{AND_UNANSWERED} since"));
             }
             Writing | Held | Failed => return,
             Answered(reply) => return self.settle(id, Some(reply.clone())),
@@ -86,7 +88,7 @@ impl Machine {
         let flight = interface.flight.as_mut().expect("it was just read");
         match &mut flight.progress {
             Committed if needs_application => {
-                self.hold_committed(id, &format!("and has not answered within {patience:?}"));
+                self.hold_committed(id, &format!("{AND_UNANSWERED}{WITHIN}{patience:?}"));
             }
             Doubted { question, .. } if question.is_some() => {}
             Doubted { reply, question } => {
@@ -97,7 +99,7 @@ impl Machine {
             Written { unrecognized } if !is_consent => {
                 let reason = match unrecognized {
                     Some(why) => format!("{why}; nothing else arrived within {patience:?}"),
-                    None => format!("no acknowledgement within {patience:?}"),
+                    None => format!("{NO_ACKNOWLEDGEMENT}{WITHIN}{patience:?}"),
                 };
                 let connection = flight.connection;
                 self.limit_after_silence(connection);
@@ -175,7 +177,7 @@ impl Machine {
         let is_orderly = (is_first || self.may_go_unanswered(header)) && matches!(end, End::Closed);
         let reason = match (&flight.progress, end) {
             (Committed, _) if header.commit == Commit::Waits => {
-                return self.hold_committed(id, "and had not answered when the connection ended");
+                return self.hold_committed(id, " and had not answered when the connection ended");
             }
             (Committed, _) => return self.settle(id, flight.commit.clone()),
             _ if is_orderly && flight.is_transmitted && self.is_silence_consent(header) => {
@@ -194,7 +196,7 @@ impl Machine {
                 },
                 _,
             ) => format!("{why}; then {CLOSED}"),
-            _ => format!("{CLOSED} without an acknowledgement"),
+            _ => format!("{CLOSED}{WITHOUT_ACKNOWLEDGEMENT}"),
         };
         // A receiver with no earlier message to process handles this copy at once, as in HL7's original mode, so the
         // repeat need not wait for it.

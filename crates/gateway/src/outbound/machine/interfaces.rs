@@ -6,12 +6,13 @@ use std::time::Duration;
 use ordo_client::proto::RelayUpdate;
 use ordo_client::{GrantState, Standing};
 use ordo_wire::awaited::{learned_habits, receiver_hash};
+use ordo_wire::phrases::gateway::{MESSAGE_NUMBER, REVOKED};
 use tokio::time::Instant;
 
 use super::pool_limit::describe_limit;
 use super::tables::{Connection, Expects, Phase, Progress, Tries};
 use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row, SENDERS_MAX};
-use crate::outbound::{REVOKED, is_withdrawn, with_address};
+use crate::outbound::{is_withdrawn, with_address};
 
 /// Time after which an unanswered delivery is reported as a problem in `ordo status`.
 const LATE_AFTER: Duration = Duration::from_secs(35);
@@ -231,7 +232,7 @@ impl Machine {
                     "a new connection has no acknowledgement yet: {}",
                     describe_limit(served)
                 ),
-                None => format!("message #{sequence} has no acknowledgement yet"),
+                None => format!("{MESSAGE_NUMBER}{sequence} has no acknowledgement yet"),
             };
         }
         match self.served_connections() {

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use ordo_wire::awaited::CONNECTIONS_SETTING;
+use ordo_wire::phrases::gateway::CONNECTIONS_SETTING;
 use tokio::time::Instant;
 
 use super::tables::{Connection, Outcome, Phase, Sent};

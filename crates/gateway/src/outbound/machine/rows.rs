@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ordo_client::GrantState;
 use ordo_client::proto::RelayUpdate;
+use ordo_wire::phrases::gateway::REVOKED;
 
 use super::tables::Sent;
 use super::{InterfaceId, Machine, Output};
-use crate::outbound::REVOKED;
 
 /// Minimum number of idle rows before a sweep frees them. A sweep has to scan all connections, so rows are freed in
 /// batches.

@@ -5,6 +5,7 @@ use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{InterfaceChange, StageConfig, UpdateInterfaceRequest};
 use ordo_model::settings::Part;
 use ordo_model::{instance, stages};
+use ordo_wire::phrases::LIVE_OPTION;
 use serde::Deserialize;
 
 use super::subject::Target;
@@ -82,7 +83,9 @@ pub(super) async fn prepare(
         .await?
         .pop()
     {
-        return Err(Failure::invalid(refusal.text.replace("`--live`", "“Live”")));
+        return Err(Failure::invalid(
+            refusal.text.replace(LIVE_OPTION, "“Live”"),
+        ));
     }
     Ok(Action::new(preview, move |admin| async move {
         let result = admin.update_interface_from(&before, request).await;

@@ -8,6 +8,7 @@ use ordo_core::{
 };
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
 use ordo_wire::mask::{self, Settings, same_name};
+use ordo_wire::phrases::LIVE_OPTION;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
@@ -108,9 +109,7 @@ impl Update {
                 .push_str("; another update came first, so check the settings and repeat this one");
         }
         if failure.reason == Reason::NotDrained && self.changes_stages && !self.command.live {
-            failure.text.push_str(
-                "; with `--live`, these keep their stages and only new messages get the new ones",
-            );
+            failure.text.push_str(&format!("; with {LIVE_OPTION}, these keep their stages and only new messages get the new ones"));
         }
         if failure.reason == Reason::NotDrained && self.renumbers {
             failure.text.push_str(

@@ -25,6 +25,9 @@ import java.util.regex.Pattern;
  * its own, so the route never waits for it.
  */
 final class ErrorReports {
+  /** The reason in a report's dead letter. The cluster's status recognizes this wording. */
+  static final String REASON = "route %s moved messages to the error queue %s: %s";
+
   private static final String HEADER = "ErrorQueueReport";
   private static final Pattern REPORT = Pattern.compile("[A-Z_]{1,64} \\(\\d{1,19}\\)");
   private static final int DEAD_LETTERS_MAX = 100;
@@ -81,9 +84,8 @@ final class ErrorReports {
       Delivery delivery = batch.deliveries().get(0);
       String report = delivery.headers().getOrDefault(HEADER, "");
       if (REPORT.matcher(report).matches()) {
-        String reason = "route %s moved messages to the error queue %s: %s";
         batch.answer(
-            delivery, Answer.reject(reason.formatted(route.name(), route.errorQueue(), report)));
+            delivery, Answer.reject(REASON.formatted(route.name(), route.errorQueue(), report)));
         return;
       }
     }

@@ -1,0 +1,103 @@
+//! Phrases that one program writes into a reason or an error, and that another program recognizes.
+//!
+//! Reasons are free text in the protocol, and the writer and the reader share these constants instead of a typed field.
+//! The wording is permanent: reasons are stored, and the other program may be of another version.
+
+/// The gateway's descriptions of a failed delivery attempt. A node with `hide_reasons` leaves them visible.
+pub mod gateway {
+    /// Precedes the address that could not be reached.
+    pub const NO_CONNECTION_TO: &str = "no connection to ";
+    /// Precedes the timeout that has expired, such as `1.5s`.
+    pub const WITHIN: &str = " within ";
+    /// The lookup of the receiver's name has timed out.
+    pub const DNS_SILENT: &str = "DNS does not answer";
+    /// Precedes the error from the lookup of the receiver's name.
+    pub const DNS: &str = "DNS";
+    /// Precedes the error from a TLS handshake.
+    pub const HANDSHAKE_FAILED: &str = "TLS handshake failed";
+    /// Precedes the error from an established connection.
+    pub const CONNECTION_FAILED: &str = "the connection failed";
+    /// The receiver has sent no HL7 acknowledgment.
+    pub const NO_ACKNOWLEDGEMENT: &str = "no acknowledgement";
+    /// The receiver's machine has not acknowledged the bytes that were sent.
+    pub const TCP_UNACKNOWLEDGED: &str = "TCP got no acknowledgement";
+    /// A webhook's HTTP response is missing or truncated.
+    pub const NO_RESPONSE: &str = "no complete response";
+    /// Writing the message has timed out.
+    pub const NOT_READ: &str = "the peer did not read the message";
+    /// The receiver has closed the connection.
+    pub const CLOSED: &str = "the receiver closed the connection";
+    /// Follows [`CLOSED`] if a message was in flight.
+    pub const WITHOUT_ACKNOWLEDGEMENT: &str = " without an acknowledgement";
+    /// The receiver has stored the message, and its application reply is missing.
+    pub const COMMITTED: &str = "committed, unanswered: the receiver committed the message (CA)";
+    /// Follows [`COMMITTED`] if the wait for the application reply is over.
+    pub const AND_UNANSWERED: &str = " and has not answered";
+    /// Follows [`COMMITTED`] in the reasons that earlier gateways wrote.
+    pub const AND_CLOSED: &str = " and has closed the connection";
+    /// Ends the reason of a message that waits for an operator.
+    pub const NOT_RESENT: &str = "; it is not resent automatically";
+    /// The cluster has been silent for so long that another consumer may hold the grant.
+    pub const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
+    /// The gateway has stopped, and the grace period for messages in flight is over.
+    pub const CUT_OFF: &str = "given up: the gateway stopped before the receiver answered";
+    /// Precedes an interface's name in the reasons that earlier gateways wrote.
+    pub const SHARED_PAUSE: &str =
+        "not sent: the shared connection is paused after a failed attempt for interface ";
+    /// Precedes the code of an HL7 reply.
+    pub const RECEIVER_ANSWERED: &str = "the receiver answered ";
+    /// Precedes the status code of an HTTP response.
+    pub const ENDPOINT_RESPONDED: &str = "the endpoint responded ";
+    /// Precedes the sequence of a message that may itself be the cause of a delay or an outage.
+    pub const MESSAGE_NUMBER: &str = "message #";
+    /// The setting that the reason for a delay names if the receiver serves too few connections.
+    pub const CONNECTIONS_SETTING: &str = "send.connections";
+}
+
+/// The reasons of a problem of the kind `SenderRefused`, which say why the interface refuses messages.
+pub mod sender_refused {
+    /// The interface's new messages belong to another system.
+    pub const SWITCHED_BACK: &str = "switched back";
+    /// No operator has set the interface's first sequence yet.
+    pub const FIRST_SEQUENCE_PENDING: &str = "waiting for its first sequence";
+    /// The interface is paused.
+    pub const PAUSED: &str = "paused";
+    /// The interface is draining.
+    pub const DRAINING: &str = "draining";
+    /// The nodes lack memory or disk space.
+    pub const NODE_FULL: &str = "short of capacity";
+    /// Begins the reason if a gateway has refused a message for its size. The limits follow.
+    pub const OVERSIZED: &str = "limited to";
+}
+
+/// The reasons of a problem of the kind `RestoreHold`, which say what is held.
+pub mod restore_hold {
+    /// Only new messages are refused.
+    pub const INGEST: &str = "ingest";
+    /// Only stages and deliveries are held.
+    pub const DELIVERY: &str = "delivery";
+    /// Both ingest and delivery are held.
+    pub const BOTH: &str = "ingest and delivery";
+}
+
+/// The CLI's option that a node suggests when it refuses a change of stages. The console names its checkbox instead.
+pub const LIVE_OPTION: &str = "`--live`";
+
+/// Returns true for the reason of a dead letter with which a JMS bridge reports that it has used its error queue.
+#[must_use]
+pub fn is_error_queue_report(reason: &str) -> bool {
+    reason.starts_with("route ") && reason.contains(" moved messages to the error queue ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `ErrorReportsTest` compares the same file with the format that the bridge uses.
+    #[test]
+    fn the_reason_that_the_bridge_writes_is_recognized() {
+        let format = include_str!("../../../tests/data/error-queue-reason.txt");
+        assert!(is_error_queue_report(&format.replace("%s", "orders")));
+        assert!(!is_error_queue_report("route orders is unknown"));
+    }
+}
