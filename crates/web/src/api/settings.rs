@@ -266,6 +266,27 @@ mod tests {
         );
     }
 
+    /// The CLI's test `the_rules_that_differ_from_the_http_api` has the other side of each rule.
+    #[test]
+    fn the_rules_that_differ_from_the_cli() {
+        let mut config = proto::InterfaceConfig::default();
+        for json in [
+            r#"{"window": 5, "paused": true, "draining": true, "kept_headers": ["a"], "indexed_headers": ["a"],
+                "stages": [{"name": "a"}, {"name": "b"}]}"#,
+            r#"{"window": 0, "paused": false, "silence_ms": 0, "kept_headers": [], "indexed_headers": [],
+                "stages": [{"name": "b", "max_attempts": 7}]}"#,
+        ] {
+            let settings: InterfaceSettings = serde_json::from_str(json).unwrap();
+            settings.apply(&mut config).unwrap();
+        }
+        assert_eq!(config.window, 0, "0 selects the default");
+        assert!(config.draining, "resuming does not end draining");
+        assert_eq!(config.silence_ms, Some(0));
+        assert!(config.kept_headers.unwrap().names.is_empty());
+        assert!(config.indexed_headers.is_empty());
+        assert_eq!(config.stages.len(), 1, "a list is always replaced");
+    }
+
     #[test]
     fn a_stage_stays_chained_until_that_is_switched_off() {
         let mut config = proto::InterfaceConfig::default();

@@ -333,3 +333,41 @@ impl Update {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::{self, Cli};
+    use crate::commands::interface::Command;
+
+    fn updated(config: &InterfaceConfig, options: &str) -> Result<InterfaceConfig> {
+        let line = format!("ordo interface update RAD {options}");
+        let cli = Cli::try_parse_from(line.split(' '))?;
+        let cli::Command::Interface(Command::Update(update)) = cli.command else {
+            panic!("not an update")
+        };
+        update.changed(config)
+    }
+
+    /// The HTTP API's test `the_rules_that_differ_from_the_cli` has the other side of each rule.
+    #[test]
+    fn the_rules_that_differ_from_the_http_api() {
+        let stopped = InterfaceConfig {
+            paused: true,
+            draining: true,
+            ..InterfaceConfig::default()
+        };
+        let options = "--keep-header a --index-header a --stage a --stage b --destination lab";
+        let before = updated(&stopped, options).unwrap();
+        assert!(updated(&before, "--window 0").is_err());
+        let options = "--resume --expect-every 0s --stage b,max_attempts=7";
+        let config = updated(&before, options).unwrap();
+        assert!(!config.draining, "resuming ends draining");
+        assert_eq!(config.silence_ms, None);
+        assert_eq!(kept_headers(&config), ["a"]);
+        assert_eq!(config.indexed_headers, ["a"]);
+        assert_eq!(config.stages.len(), 2, "only the named stage changes");
+    }
+}
