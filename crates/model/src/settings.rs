@@ -1,9 +1,11 @@
 //! The text form of an interface's settings: their keys, and the parsing and formatting of their values.
 
+mod change;
 mod part;
 pub mod preset;
 pub(crate) mod value;
 
+pub use change::SettingsChange;
 pub use part::{Part, on_reject_text, set_on_reject};
 
 use std::sync::LazyLock;
@@ -247,7 +249,7 @@ pub(crate) fn completed(config: InterfaceConfig) -> Result<InterfaceConfig, Conf
 
 /// Raises the record retention to the payload retention if it is shorter, because records must live at least as long as
 /// payloads. Use it when only the payload retention was given. Returns true if the value changed.
-pub fn keep_records_for_payloads(config: &mut InterfaceConfig) -> bool {
+fn keep_records_for_payloads(config: &mut InterfaceConfig) -> bool {
     let records = match config.keep_record_hours {
         0 => limits::RECORD_HOURS_DEFAULT,
         hours => hours,
@@ -278,7 +280,7 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
 
 /// Sets whether originals are kept. Like [`set_kept_headers`], it writes the field only on a change, so that an
 /// unchanged configuration still equals the node's.
-pub fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
+fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
     if config.keep_original() != keep {
         config.keep_original = Some(keep);
     }
@@ -286,7 +288,7 @@ pub fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
 
 /// Sets the circuit breaker's threshold. Like [`set_kept_headers`], it writes the field only on a change, so that an
 /// unchanged configuration still equals the node's.
-pub fn set_breaker_failures(config: &mut InterfaceConfig, failures: u32) {
+fn set_breaker_failures(config: &mut InterfaceConfig, failures: u32) {
     if config.breaker_failures() != failures {
         config.breaker_failures = Some(failures);
     }
@@ -312,7 +314,7 @@ pub async fn stores_ids(admin: &ordo_client::Admin, config: &InterfaceConfig) ->
 
 /// Sets the hours for which message ids are retained. Like [`set_kept_headers`], it writes the field only on a change,
 /// so that an unchanged configuration still equals the node's.
-pub fn set_id_hours(config: &mut InterfaceConfig, hours: u32) {
+fn set_id_hours(config: &mut InterfaceConfig, hours: u32) {
     if id_hours(config) != hours {
         config.keep_id_hours = Some(hours);
     }

@@ -251,7 +251,7 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
         ..Default::default()
     };
     create.settings.apply(&mut given)?;
-    create.settings.apply_preset(&mut given);
+    create.settings.apply_preset(&mut given)?;
     let mut preferred = given.clone();
     if given.hold_key {
         preferred.hold_keys_at_destinations();

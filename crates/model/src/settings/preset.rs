@@ -7,7 +7,7 @@ use super::{id_hours, keep_records_for_payloads, set_id_hours};
 
 /// Applies the safe preset to `config` without overriding the explicit settings, whose protocol field names are in
 /// `given`. A destination's failure policy counts as explicit if it is present, because a node omits the policy `skip`.
-pub fn make_safe(config: &mut InterfaceConfig, given: &[&str]) {
+pub(crate) fn make_safe(config: &mut InterfaceConfig, given: &[&str]) {
     let mut safe = config.clone().safe();
     for field in given.iter().filter(|field| **field != "destinations") {
         safe.copy(config, field);

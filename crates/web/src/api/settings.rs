@@ -1,7 +1,7 @@
 //! The interface settings that a create or update request may contain. The field names match those in responses.
 
 use ordo_client::proto;
-use ordo_model::settings::{preset, set_on_reject};
+use ordo_model::settings::{SettingsChange, preset, set_on_reject};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -113,30 +113,30 @@ impl InterfaceSettings {
     /// settings to a default configuration validates them.
     pub(super) fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<(), Problem> {
         let before = config.clone();
-        overlay!(self => config; paused, draining, halt_after_failures, hold_key, window, backlog, dedup_messages,
-            payload_bytes_max, dead_letters_max, dead_letter_bytes_max, keep_payload_hours, keep_record_hours,
-            indexed_headers, index_message_ids);
-        if self.keep_record_hours.is_none() {
-            ordo_model::settings::keep_records_for_payloads(config);
-        }
-        if let Some(names) = &self.kept_headers {
-            ordo_model::settings::set_kept_headers(config, names);
-        }
-        if let Some(hours) = self.keep_id_hours {
-            ordo_model::settings::set_id_hours(config, hours);
-        }
-        if let Some(failures) = self.breaker_failures {
-            ordo_model::settings::set_breaker_failures(config, failures);
-        }
-        if let Some(keep) = self.keep_original {
-            ordo_model::settings::set_keep_original(config, keep);
-        }
-        if let Some(program) = &self.managed_by {
-            ordo_model::settings::set_managed_by(config, program);
-        }
+        let change = SettingsChange {
+            safe: self.safe == Some(true),
+            window: self.window,
+            backlog: self.backlog,
+            dedup_messages: self.dedup_messages,
+            dead_letters_max: self.dead_letters_max,
+            dead_letter_bytes_max: self.dead_letter_bytes_max,
+            halt_after_failures: self.halt_after_failures,
+            breaker_failures: self.breaker_failures,
+            hold_key: self.hold_key,
+            keep_original: self.keep_original,
+            payload_bytes_max: self.payload_bytes_max,
+            keep_payload_hours: self.keep_payload_hours,
+            keep_record_hours: self.keep_record_hours,
+            keep_id_hours: self.keep_id_hours,
+            index_message_ids: self.index_message_ids,
+            on_failure: policy("settings.on_failure", self.on_failure.as_deref())?,
+            kept_headers: self.kept_headers.as_deref(),
+            indexed_headers: self.indexed_headers.as_deref(),
+            managed_by: self.managed_by.as_deref(),
+        };
+        change.apply(config);
+        overlay!(self => config; paused, draining);
         config.silence_ms = self.silence_ms.or(config.silence_ms);
-        config.on_failure =
-            policy("settings.on_failure", self.on_failure.as_deref())?.or(config.on_failure);
         if let Some(stages) = &self.stages {
             config.stages = stages
                 .iter()
@@ -150,16 +150,7 @@ impl InterfaceSettings {
             config.destinations = changed.collect::<Result<_, _>>()?;
         }
         preset::keep_safe(config, &before);
-        if self.safe == Some(true) {
-            let given = [
-                self.breaker_failures.and(Some("breaker_failures")),
-                self.hold_key.and(Some("hold_key")),
-                self.keep_payload_hours.and(Some("keep_payload_hours")),
-                self.keep_original.and(Some("keep_original")),
-                self.keep_record_hours.and(Some("keep_record_hours")),
-            ];
-            preset::make_safe(config, &given.into_iter().flatten().collect::<Vec<_>>());
-        }
+        change.apply_preset(config);
         Ok(())
     }
 }

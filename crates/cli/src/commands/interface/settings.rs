@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use ordo_client::proto::{self, FailureAction};
-use ordo_model::settings::{
-    keep_records_for_payloads, preset, set_breaker_failures, set_id_hours, set_keep_original,
-    set_kept_headers, set_managed_by,
-};
+use ordo_model::settings::SettingsChange;
 
 use super::parts::{self, Spec};
 use crate::exit::UsageError;
@@ -129,37 +126,7 @@ impl Settings {
     pub fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<()> {
         parts::configure(&mut config.stages, &self.stages)?;
         parts::configure(&mut config.destinations, &self.destinations)?;
-        set(&mut config.window, self.window);
-        set(&mut config.backlog, self.backlog);
-        set(&mut config.dedup_messages, self.dedup_messages);
-        set(&mut config.dead_letters_max, self.dead_letters_max);
-        set(
-            &mut config.dead_letter_bytes_max,
-            self.dead_letter_bytes_max,
-        );
-        if self.on_failure.is_some() {
-            config.on_failure = self.on_failure;
-        }
-        set(&mut config.halt_after_failures, self.halt_after_failures);
-        if let Some(failures) = self.breaker_failures {
-            set_breaker_failures(config, failures);
-        }
-        set(&mut config.hold_key, self.hold_key);
-        set(&mut config.keep_payload_hours, self.keep_payload);
-        set(&mut config.keep_record_hours, self.keep_records);
-        if self.keep_records.is_none() {
-            keep_records_for_payloads(config);
-        }
-        if let Some(hours) = self.keep_ids {
-            set_id_hours(config, hours);
-        }
-        if let Some(keep) = self.keep_original {
-            set_keep_original(config, keep);
-        }
-        if let Some(program) = &self.managed_by {
-            set_managed_by(config, program);
-        }
-        set(&mut config.index_message_ids, self.index_ids);
+        self.change()?.apply(config);
         if let Some(time) = self.expect_every {
             let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             // Leave the field alone if the value is unchanged. A node sends `None` for 0, and writing `Some(0)` would
@@ -168,37 +135,46 @@ impl Settings {
                 config.silence_ms = Some(ms);
             }
         }
-        if !self.kept_headers.is_empty() {
-            set_kept_headers(config, &self.kept_headers);
-        }
-        if !self.indexed_headers.is_empty() {
-            config.indexed_headers.clone_from(&self.indexed_headers);
-        }
-        if let Some(bytes) = self.payload_max {
-            let Ok(bytes) = u32::try_from(bytes) else {
-                bail!(UsageError(format!(
-                    "--payload-max is {bytes}; allowed: at most {}",
-                    u32::MAX
-                )));
-            };
-            config.payload_bytes_max = bytes;
-        }
         Ok(())
     }
 
     /// Applies the `--safe` preset, without overriding explicit options. Call this last, after all other settings and
     /// destinations have been applied to `config`.
-    pub fn apply_preset(&self, config: &mut proto::InterfaceConfig) {
-        if self.safe {
-            let given = [
-                self.breaker_failures.and(Some("breaker_failures")),
-                self.hold_key.and(Some("hold_key")),
-                self.keep_payload.and(Some("keep_payload_hours")),
-                self.keep_original.and(Some("keep_original")),
-                self.keep_records.and(Some("keep_record_hours")),
-            ];
-            preset::make_safe(config, &given.into_iter().flatten().collect::<Vec<_>>());
-        }
+    pub fn apply_preset(&self, config: &mut proto::InterfaceConfig) -> Result<()> {
+        self.change()?.apply_preset(config);
+        Ok(())
+    }
+
+    fn change(&self) -> Result<SettingsChange<'_>> {
+        let payload_bytes_max = self.payload_max.map(|bytes| {
+            u32::try_from(bytes).map_err(|_| {
+                UsageError(format!(
+                    "--payload-max is {bytes}; allowed: at most {}",
+                    u32::MAX
+                ))
+            })
+        });
+        Ok(SettingsChange {
+            safe: self.safe,
+            window: self.window,
+            backlog: self.backlog,
+            dedup_messages: self.dedup_messages,
+            dead_letters_max: self.dead_letters_max,
+            dead_letter_bytes_max: self.dead_letter_bytes_max,
+            halt_after_failures: self.halt_after_failures,
+            breaker_failures: self.breaker_failures,
+            hold_key: self.hold_key,
+            keep_original: self.keep_original,
+            on_failure: self.on_failure,
+            payload_bytes_max: payload_bytes_max.transpose()?,
+            keep_payload_hours: self.keep_payload,
+            keep_record_hours: self.keep_records,
+            keep_id_hours: self.keep_ids,
+            index_message_ids: self.index_ids,
+            kept_headers: unless_empty(&self.kept_headers),
+            indexed_headers: unless_empty(&self.indexed_headers),
+            managed_by: self.managed_by.as_deref(),
+        })
     }
 
     /// Fails if the options only change settings, but name a stage or destination that `config` does not have.
@@ -240,10 +216,9 @@ impl Settings {
     }
 }
 
-fn set<T>(field: &mut T, value: Option<T>) {
-    if let Some(value) = value {
-        *field = value;
-    }
+/// Returns the values of a repeatable option, or `None` if the option was not given.
+fn unless_empty(values: &[String]) -> Option<&[String]> {
+    (!values.is_empty()).then_some(values)
 }
 
 /// Parses a size in bytes. Zero is refused, because a node would interpret it as the default.

@@ -265,7 +265,7 @@ impl Update {
             ));
         }
         preset::keep_safe(&mut config, before);
-        self.settings.apply_preset(&mut config);
+        self.settings.apply_preset(&mut config)?;
         Ok(config)
     }
 
