@@ -9,8 +9,9 @@ use ordo_node::config::{AccessConfig, AccessMode};
 use ordo_oracle::access::AccessHistory;
 use ordo_oracle::actors::{AccessActor, PROBED_INTERFACES, Raw};
 use ordo_oracle::{EventBody, History};
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The name of the counter for revocations that overlap a leader change, the hardest case, which every full sweep must
@@ -96,12 +97,12 @@ impl Secure {
 
     /// Records that a wall clock is wrong from now until `until`.
     pub fn skew(&self, until: Duration) {
-        lock(&self.history).skewed.get_or_insert(self.now()..=until);
+        self.history.lock().skewed.get_or_insert(self.now()..=until);
     }
 
     /// Records the host index of the current leader, if the leader has changed.
     pub fn saw_leader(&self, leader: usize) {
-        let mut leaders = lock(&self.leaders);
+        let mut leaders = self.leaders.lock();
         if leaders.last().is_none_or(|(last, _)| *last != leader) {
             leaders.push((leader, self.now()));
         }
@@ -113,7 +114,7 @@ impl Secure {
             EventBody::FinalAudit(trail) => Some(&trail.rows[..]),
             _ => None,
         });
-        let access = lock(&self.history);
+        let access = self.history.lock();
         let probes: usize = access.tokens.values().map(|token| token.probes.len()).sum();
         let tokens = access.tokens.len();
         self.notes.line(format_args!(
@@ -122,7 +123,9 @@ impl Secure {
         for (check, what) in access.check(audit) {
             self.notes.violation(check, what);
         }
-        let changes: Vec<_> = lock(&self.leaders)
+        let changes: Vec<_> = self
+            .leaders
+            .lock()
             .iter()
             .skip(1)
             .map(|(_, at)| *at)
@@ -134,9 +137,4 @@ impl Secure {
     fn now(&self) -> Duration {
         Duration::from_micros(self.notes.now_us())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignore poisoning: the panic hook reports the panic and ends the run.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

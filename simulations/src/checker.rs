@@ -8,10 +8,11 @@ use openraft::vote::RaftLeaderId;
 use ordo_core::{Incarnation, InterfaceId, RunPosition, Sequence, StageNumber, State};
 use ordo_storage::{Entry, EntryPayload, LeaderId, LogId, Vote};
 use ordo_test_support::MemoryRows;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The maximum number of interfaces for which the per-interface checks run after every apply batch. With up to twice as
@@ -158,7 +159,7 @@ impl Watch {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn broken(&self, check: &str, what: impl std::fmt::Display) {

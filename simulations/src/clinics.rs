@@ -10,11 +10,12 @@ use ordo_client::proto::{Interface, InterfaceConfig};
 use ordo_client::{
     Admin, Answer, Cluster, Delivery, Message, Position, PositionStore, Producer, SubscribeTo,
 };
+use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -42,9 +43,7 @@ pub struct Database {
 
 impl Database {
     fn positions(&self) -> MutexGuard<'_, BTreeMap<String, Position>> {
-        self.positions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.positions.lock()
     }
 
     fn store(&self, delivery: &Delivery) {

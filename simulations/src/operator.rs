@@ -4,8 +4,9 @@ use crate::network::{self, PEER, PUBLIC};
 use crate::run::Notes;
 use ordo_client::{CallError, Cluster, Secret, proto};
 use ordo_model::attention::{self, Check, CheckState, Severity};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep};
@@ -102,12 +103,12 @@ impl Operator {
     /// Returns true if the operator is idle and no abandoned job is waiting for a retry.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.is_idle() && self.left.lock().expect("no panic holds it").is_empty()
+        self.is_idle() && self.left.lock().is_empty()
     }
 
     /// Queues again the jobs that the operator abandoned during the faults.
     pub fn try_again(&self) {
-        let left = std::mem::take(&mut *self.left.lock().expect("no panic holds it"));
+        let left = std::mem::take(&mut *self.left.lock());
         for job in left {
             self.send(job);
         }
@@ -139,7 +140,7 @@ impl Operator {
 
     /// Executes queued jobs. Must run on the operator's host.
     pub async fn run(self) -> turmoil::Result {
-        let queue = self.queue.lock().expect("no panic holds it").take();
+        let queue = self.queue.lock().take();
         let mut queue = queue.expect("the operator's host never crashes");
         let addresses: Vec<String> = self
             .nodes
@@ -157,7 +158,7 @@ impl Operator {
             self.notes
                 .line(format_args!("operator ends: {job:?}: {done}"));
             if !done && job != Job::Transfer {
-                self.left.lock().expect("no panic holds it").push(job);
+                self.left.lock().push(job);
             }
             self.changing.store(false, Ordering::Release);
             self.idle.store(queue.is_empty(), Ordering::Release);

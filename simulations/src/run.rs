@@ -1,8 +1,9 @@
 //! The record of one simulation run: the trace, event counters and violations.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
 /// A violation of a guarantee, found by a check.
@@ -57,7 +58,7 @@ impl Notes {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // Ignore poisoning: a panic cannot leave this data inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Sets the current simulated time in microseconds, which stamps the following trace lines.

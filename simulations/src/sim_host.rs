@@ -10,11 +10,12 @@ use ordo_node::config::{Config, PeerConfig, RaftTiming};
 use ordo_node::context::Context;
 use ordo_storage::{LogId, StoppedStorage};
 use ordo_test_support::{Flawed, MemDisk, MemoryState};
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The wall time at the start of every run, in milliseconds since 1970. It must be after 2025, the epoch of incarnation
@@ -225,7 +226,7 @@ impl SimHost {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // Ignore poisoning: the panic hook reports the panic and ends the run.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Begins the next boot of the node, and returns what the node needs to start.

@@ -13,13 +13,14 @@ use crate::run::Notes;
 use crate::workload::Clients;
 pub use clerk::Task;
 use ordo_client::Cluster;
+use parking_lot::{Mutex, MutexGuard};
 use plan::Plan;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use record::{Kind, Message, Record};
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 use turmoil::Sim;
 
@@ -48,10 +49,6 @@ impl Clients for Arc<Site> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Site {
     pub fn open(sim: &mut Sim<'_>, nodes: &[String], seed: u64, notes: &Notes) -> Arc<Self> {
         let mut rng = StdRng::seed_from_u64(seed);
@@ -78,16 +75,16 @@ impl Site {
     }
 
     pub fn record(&self) -> MutexGuard<'_, Record> {
-        lock(&self.record)
+        self.record.lock()
     }
 
     pub fn ask(&self, task: Task) {
-        lock(&self.tasks).push_back(task);
+        self.tasks.lock().push_back(task);
         self.task_added.notify_one();
     }
 
     pub fn is_clerk_idle(&self) -> bool {
-        lock(&self.tasks).is_empty()
+        self.tasks.lock().is_empty()
     }
 
     pub fn send(&self, interface: usize, kind: Kind) {
@@ -102,7 +99,7 @@ impl Site {
     }
 
     fn draw(&self, range: Range<u64>) -> u64 {
-        lock(&self.rng).random_range(range)
+        self.rng.lock().random_range(range)
     }
 
     fn now_ms(&self) -> u64 {

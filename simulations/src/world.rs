@@ -29,13 +29,14 @@ use injection::Action;
 use members::Members;
 use ordo_node::config::{PeerConfig, RaftTiming};
 use ordo_node::restore::LossReport;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use turmoil::Sim;
 
@@ -142,14 +143,14 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// Installs a panic hook that records panics in any task, which tokio would otherwise swallow.
 pub fn watch_panics() {
     std::panic::set_hook(Box::new(|panic| {
-        let mut panics = PANICS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut panics = PANICS.lock();
         eprintln!("{panic}\n{}", std::backtrace::Backtrace::capture());
         panics.push(panic.to_string());
     }));
 }
 
 fn note_panics(notes: &Notes) {
-    let panics = std::mem::take(&mut *PANICS.lock().unwrap_or_else(PoisonError::into_inner));
+    let panics = std::mem::take(&mut *PANICS.lock());
     for panic in panics {
         notes.violation("nothing_panics", panic);
     }

@@ -2,8 +2,9 @@
 
 use anyhow::{Result, ensure};
 use ordo_client::{Cluster, Consumer, Delivery, Message, Outcome, Producer, Uuid, Worker, proto};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Creates the configuration of an interface with these stages and short back-offs.
 #[must_use]
@@ -55,7 +56,7 @@ impl Arrivals {
             skipped: delivery.message().is_none(),
             payload: delivery.payload().clone(),
         };
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock();
         seen.entry(delivery.interface().to_owned())
             .or_default()
             .push(arrival);
@@ -67,7 +68,7 @@ impl Arrivals {
     /// # Errors
     /// When a sequence arrived out of order: neither a repeat nor the next one.
     pub fn of(&self, interface: &str) -> Result<Vec<Arrival>> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.0.lock();
         let mut kept: Vec<Arrival> = Vec::new();
         for arrival in seen.get(interface).into_iter().flatten() {
             let next = kept.len() as u64 + 1;

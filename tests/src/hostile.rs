@@ -4,10 +4,11 @@ use crate::Nodes;
 use crate::traffic::{Figures, Traffic, Workload};
 use anyhow::Result;
 use ordo_client::Cluster;
+use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -226,7 +227,7 @@ impl Watch {
                 ticks.tick().await;
                 for process in &processes {
                     let now = usage(*process);
-                    let mut peak = seen.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut peak = seen.lock();
                     peak.memory_bytes = peak.memory_bytes.max(now.memory_bytes);
                     peak.descriptors = peak.descriptors.max(now.descriptors);
                 }
@@ -241,7 +242,7 @@ impl Watch {
     /// Returns the peaks since the last call.
     #[must_use]
     pub fn take(&self) -> Usage {
-        std::mem::take(&mut *self.peak.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.peak.lock())
     }
 }
 

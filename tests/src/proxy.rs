@@ -8,11 +8,12 @@
 use crate::{Nodes, free_addresses};
 use anyhow::{Context, Result};
 use ordo_client::Cluster;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -139,7 +140,7 @@ impl Net {
     /// Number of bytes that have passed from one end to another.
     #[must_use]
     pub fn carried(&self, from: End, to: End) -> u64 {
-        let carried = self.carried.lock().unwrap_or_else(PoisonError::into_inner);
+        let carried = self.carried.lock();
         carried.get(&(from, to)).copied().unwrap_or_default()
     }
 
@@ -288,7 +289,7 @@ impl Direction {
                         return Ok(());
                     }
                     to.write_all(&chunk[..read]).await?;
-                    let mut carried = self.carried.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut carried = self.carried.lock();
                     *carried.entry(self.key).or_default() += read as u64;
                 }
             }

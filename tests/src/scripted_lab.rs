@@ -1,9 +1,10 @@
 //! A laboratory that follows a test's script, byte by byte. It shares no code with the gateway.
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -89,8 +90,8 @@ impl Drop for ScriptedLab {
     }
 }
 
-fn locked(seen: &Mutex<Vec<ReceivedOrder>>) -> std::sync::MutexGuard<'_, Vec<ReceivedOrder>> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked(seen: &Mutex<Vec<ReceivedOrder>>) -> parking_lot::MutexGuard<'_, Vec<ReceivedOrder>> {
+    seen.lock()
 }
 
 /// Serves connections, which end with this future.

@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use age::stream::{StreamReader, StreamWriter};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::error::{Error, Result};
 use crate::keys::{Identities, Recipients};
@@ -105,7 +106,7 @@ struct Queue {
 
 impl Pipe {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn drain(&self) -> Bytes {

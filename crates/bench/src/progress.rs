@@ -1,8 +1,8 @@
 //! The message counters and failed checks of a benchmark run, shared by the sending thread, the consumers and the main
 //! task.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of problems whose text is kept. Further problems are only counted.
 const NAMED_MAX: usize = 10;
@@ -65,6 +65,6 @@ impl Progress {
 
     fn problems(&self) -> MutexGuard<'_, Problems> {
         // Poisoning is ignored, because a panic cannot leave the list of problems inconsistent.
-        self.problems.lock().unwrap_or_else(PoisonError::into_inner)
+        self.problems.lock()
     }
 }

@@ -3,13 +3,14 @@
 //! One task serves all subscriptions. Each interface's future owns that interface's checker, so a delivery takes only
 //! the `arrivals` lock, which no other task holds during a step.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ordo_client::{Checkpoint, Cluster, ConsumeError, Consumer, Subscription};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::checker::{Arrived, Checker};
@@ -81,7 +82,7 @@ impl Sink {
             let observed = Arc::clone(&checkpoints);
             let consumer = cluster.consumer().name(format!("bench-{number}"));
             let consumer =
-                consumer.on_checkpoint(move |checkpoint| lock(&observed).record(&checkpoint));
+                consumer.on_checkpoint(move |checkpoint| observed.lock().record(&checkpoint));
             consumer.start()
         });
         let consumers = consumers.collect::<Result<Vec<_>, _>>()?;
@@ -112,8 +113,8 @@ impl Sink {
 
     /// Resets the measurements for the step with this schedule. All deliveries of the previous step must have arrived.
     pub fn begin(&self, schedule: &Arc<Schedule>) {
-        *lock(&self.arrivals) = Arrivals::of(Arc::clone(schedule));
-        let mut checkpoints = lock(&self.checkpoints);
+        *self.arrivals.lock() = Arrivals::of(Arc::clone(schedule));
+        let mut checkpoints = self.checkpoints.lock();
         checkpoints.schedule = Arc::clone(schedule);
         checkpoints.latencies = Latencies::default();
         checkpoints.last = Duration::ZERO;
@@ -121,9 +122,9 @@ impl Sink {
 
     /// Takes the measurements made since the last call of `begin`.
     pub fn received(&self) -> Received {
-        let mut checkpoints = lock(&self.checkpoints);
+        let mut checkpoints = self.checkpoints.lock();
         Received {
-            arrivals: std::mem::take(&mut lock(&self.arrivals).latencies),
+            arrivals: std::mem::take(&mut self.arrivals.lock().latencies),
             latencies: std::mem::take(&mut checkpoints.latencies),
             took: checkpoints.last,
         }
@@ -131,7 +132,7 @@ impl Sink {
 
     /// Describes up to ten interfaces whose checkpoint does not yet cover all of their messages numbered below `end`.
     pub fn missing(&self, end: u64) -> Vec<String> {
-        let checkpoints = lock(&self.checkpoints);
+        let checkpoints = self.checkpoints.lock();
         let workload = &checkpoints.workload;
         let behind = checkpoints.recorded.iter().enumerate();
         let behind = behind.filter_map(|(interface, recorded)| {
@@ -211,11 +212,6 @@ impl Arrivals {
     }
 }
 
-fn lock<T>(measured: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning can be ignored, because the panic already makes the run fail with an error.
-    measured.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Receives an interface's deliveries, checks them and acknowledges them.
 async fn receive(
     mut subscription: Subscription,
@@ -234,7 +230,7 @@ async fn receive(
             progress.wrong(problem);
         }
         if let Arrived::Message(Some(number)) = arrived {
-            lock(&arrivals).record(number);
+            arrivals.lock().record(number);
         }
         let counter = match arrived {
             Arrived::Message(_) => &progress.delivered,

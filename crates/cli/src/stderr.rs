@@ -4,8 +4,8 @@
 //! is written, because the last lines before a crash matter most. Once such a wait has timed out, lines are queued
 //! without waiting until the thread has caught up. Lines that do not fit in the queue are counted and dropped.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::io::{self, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const LINE_WITHIN: Duration = Duration::from_millis(50);
@@ -57,11 +57,10 @@ pub fn drain() {
     await_written(lock(), DRAINED_WITHIN);
 }
 
-fn await_written(guard: MutexGuard<'_, Option<Queue>>, limit: Duration) {
-    let waited = CHANGED.wait_timeout_while(guard, limit, |queue| {
-        queue.as_ref().is_some_and(|queue| queue.is_busy)
-    });
-    if let Some(queue) = waited.unwrap_or_else(PoisonError::into_inner).0.as_mut() {
+fn await_written(mut guard: MutexGuard<'_, Option<Queue>>, limit: Duration) {
+    let is_busy = |queue: &mut Option<Queue>| queue.as_ref().is_some_and(|queue| queue.is_busy);
+    CHANGED.wait_while_for(&mut guard, is_busy, limit);
+    if let Some(queue) = guard.as_mut() {
         queue.is_blocked = queue.is_busy;
     }
 }
@@ -72,7 +71,7 @@ fn run() {
         if queue.bytes.is_empty() {
             *queue = Queue::default();
             CHANGED.notify_all();
-            guard = CHANGED.wait(guard).unwrap_or_else(PoisonError::into_inner);
+            CHANGED.wait(&mut guard);
             continue;
         }
         let bytes = std::mem::take(&mut queue.bytes);
@@ -87,5 +86,5 @@ fn run() {
 }
 
 fn lock() -> MutexGuard<'static, Option<Queue>> {
-    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+    QUEUE.lock()
 }

@@ -14,12 +14,13 @@ use ordo_wire::lease::BootClock;
 use ordo_wire::token::Secret;
 use ordo_wire::unary::Frame;
 use ordo_wire::v1::{GetClusterStatusRequest, GetClusterStatusResponse, Reason};
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -285,10 +286,7 @@ impl Cluster {
 
     fn known(&self) -> MutexGuard<'_, Known> {
         // Poisoning is ignored, because a panic cannot leave this state inconsistent.
-        self.shared
-            .known
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.known.lock()
     }
 }
 

@@ -21,9 +21,10 @@ use futures_util::stream::FuturesUnordered;
 use idle_positions::IdlePositions;
 use lease::Lease;
 use ordo_wire::v1;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use subscription_state::{Stands, SubscriptionState};
 use tokio::sync::{Notify, watch};
@@ -413,15 +414,15 @@ struct TaskRequests {
 
 impl ConsumerShared {
     fn wanted(&self) -> MutexGuard<'_, TaskRequests> {
-        self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wanted.lock()
     }
 
     fn numbers(&self) -> MutexGuard<'_, Numbers> {
-        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.numbers.lock()
     }
 
     fn idle(&self) -> MutexGuard<'_, IdlePositions> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     /// Saves a subscription's position in memory, for use when the destination is offered again. Applies only to

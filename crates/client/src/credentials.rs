@@ -4,9 +4,10 @@ use crate::error::{ConnectError, Refusal};
 use ordo_tls::{Connector, Protocol, Reload, Settings};
 use ordo_wire::token::{FIRST_METADATA, METADATA, SCHEME, Secret, SecretError, is_jwt};
 use ordo_wire::v1::Reason;
+use parking_lot::{Mutex, MutexGuard};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -235,7 +236,7 @@ impl LoadedCredentials {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 }
 

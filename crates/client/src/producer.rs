@@ -10,13 +10,14 @@ use crate::error::{ConfigError, Refusal, SendError};
 use bytes::Bytes;
 use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_PARTS_MAX};
 use ordo_wire::v1::{Header, IngestMessage};
+use parking_lot::{Mutex, MutexGuard};
 use send_queues::Entry;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
@@ -335,7 +336,7 @@ struct Checked {
 
 impl ProducerShared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

@@ -16,13 +16,14 @@ use futures_util::future::BoxFuture;
 use ordo_wire::incarnation::KeyParts;
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, NAME_BYTES_MAX};
 use ordo_wire::v1::{Header, WorkAssignment, WorkChainedStage};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -64,7 +65,7 @@ struct Frame {
 
 impl Frame {
     fn extended(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.extended.lock().unwrap_or_else(PoisonError::into_inner)
+        self.extended.lock()
     }
 }
 
@@ -312,10 +313,7 @@ impl Extensions {
     /// Requests an extension of the lease for the assignment `token`. The request is ignored if the handler finishes
     /// before it is sent.
     fn request(&self, token: u64) {
-        self.wanted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(token);
+        self.wanted.lock().insert(token);
         self.arrived.notify_one();
     }
 }

@@ -13,8 +13,8 @@ mod records;
 use std::fmt::Display;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -25,6 +25,7 @@ use ordo_hl7::ack::{AckCode, ErrorCondition, Outcome, Refusal, acknowledge, reje
 use ordo_hl7::msh::Msh;
 use ordo_hl7::time::Hl7Time;
 use ordo_tls::{Acceptor, Io, Protocol, Settings};
+use parking_lot::{Mutex, MutexGuard};
 use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -246,11 +247,7 @@ impl Lab {
 
     /// Installs `hook`, which decides from now on how each message is handled.
     pub fn answer_with(&self, hook: impl Fn(&LabMessage<'_>) -> LabAnswer + Send + Sync + 'static) {
-        *self
-            .shared
-            .answer
-            .lock()
-            .expect("no hook is called under this lock") = Arc::new(hook);
+        *self.shared.answer.lock() = Arc::new(hook);
     }
 
     /// Returns a summary of everything received so far.
@@ -300,9 +297,7 @@ impl Lab {
 
 impl Shared {
     fn records(&self) -> MutexGuard<'_, Records> {
-        self.records
-            .lock()
-            .expect("nothing panics while it holds the records")
+        self.records.lock()
     }
 
     fn record(&self, change: impl FnOnce(&mut Records)) {
@@ -334,12 +329,7 @@ impl Shared {
         let (interface, number) =
             records::book_under(self.config.interface.as_deref(), &control_id);
         let earlier = self.records().arrived(interface, &control_id);
-        let hook = Arc::clone(
-            &self
-                .answer
-                .lock()
-                .expect("no hook is called under this lock"),
-        );
+        let hook = Arc::clone(&self.answer.lock());
         let answer = hook(&LabMessage {
             interface,
             control_id: &control_id,

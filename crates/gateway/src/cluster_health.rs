@@ -4,11 +4,11 @@
 //! guess why. So every second the gateway sends a probe request that only a leader confirmed by a quorum answers. The
 //! request is then repeated with padding, because a network may pass small packets and lose large ones.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ordo_client::proto::ListInterfacesRequest;
 use ordo_client::{Bytes, CallError, Cluster};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -129,7 +129,7 @@ impl ClusterHealth {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Ignore poisoning: a panic cannot leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,10 +3,11 @@
 //! A denial is not the fault of a message, so the request is retried, just as when there is no leader. This module logs
 //! the latest denial and keeps it for `/readyz`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ordo_client::Refusal;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 /// Pause before a request that the cluster denied is retried.
@@ -75,7 +76,7 @@ impl Denials {
     }
 
     fn latest(&self) -> MutexGuard<'_, Option<Denial>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

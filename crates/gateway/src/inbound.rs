@@ -58,12 +58,13 @@ mod verdicts;
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use ordo_server::tls::TlsPort;
 use ordo_tls::{Io, Session};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -150,7 +151,7 @@ impl LogThrottle {
     /// Returns true if another warning may be logged. The first call in a new period also logs how many warnings were
     /// suppressed in the previous period.
     fn may_warn(&self, interface: &str) -> bool {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         if window
             .since
             .is_none_or(|since| since.elapsed() >= WARNINGS_PERIOD)

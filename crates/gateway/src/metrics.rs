@@ -8,12 +8,13 @@
 //! known.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_client::SendError;
 use ordo_tls::{Cause, FileStatus};
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -405,7 +406,7 @@ impl Metrics {
     /// Outbound, a message waits for its receiver.
     pub(crate) fn waiting(&self, direction: Direction, interface: &str) -> Waiting {
         let labels = [direction.label(), self.interface(interface)];
-        let mut waits = lock(&self.0.waiting);
+        let mut waits = self.0.waiting.lock();
         let number = waits.next;
         waits.next += 1;
         let wait = Wait {
@@ -439,7 +440,7 @@ impl Metrics {
     /// Sets the gauge `waiting_seconds` to the age of the oldest current wait for each direction and interface.
     fn look(&self) {
         let mut oldest: BTreeMap<&OfTwo, Instant> = BTreeMap::new();
-        let waits = lock(&self.0.waiting);
+        let waits = self.0.waiting.lock();
         let now = Instant::now();
         let counts = |wait: &&Wait| wait.until.is_none_or(|until| now < until);
         for wait in waits.since.values().filter(counts) {
@@ -490,7 +491,7 @@ impl LabelValues {
     /// Returns the label value for `name`, which is `OTHERS` if the name is new and the limit is reached. Calls `added`
     /// when a value is used for the first time.
     fn of(&self, name: &str, added: impl FnOnce(&Arc<str>)) -> Arc<str> {
-        let mut names = lock(&self.0);
+        let mut names = self.0.lock();
         let is_full = names.len() >= INTERFACES_MAX;
         let others = || if is_full { names.get(OTHERS) } else { None };
         if let Some(value) = names.get(name).or_else(others) {
@@ -545,7 +546,7 @@ impl Waiting {
     }
 
     fn set_until(&self, until: Option<Instant>) {
-        if let Some(wait) = lock(&self.metrics.0.waiting).since.get_mut(&self.number) {
+        if let Some(wait) = self.metrics.0.waiting.lock().since.get_mut(&self.number) {
             wait.until = until;
         }
     }
@@ -553,13 +554,8 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        lock(&self.metrics.0.waiting).since.remove(&self.number);
+        self.metrics.0.waiting.lock().since.remove(&self.number);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignore poisoning: a panic cannot leave the guarded maps inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -11,11 +11,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ordo_hl7::msh::printable;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of rows in the list of refusals. The oldest row is evicted first.
@@ -123,7 +124,7 @@ impl Refusals {
 
     fn rows(&self) -> MutexGuard<'_, VecDeque<Refused>> {
         // Ignore poisoning: a panic cannot leave the list inconsistent.
-        self.0.rows.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.rows.lock()
     }
 }
 

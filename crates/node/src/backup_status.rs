@@ -25,8 +25,9 @@ use ordo_backup::CLOCK_SKEW_MS_MAX;
 use ordo_storage::log::Log;
 use ordo_wire::internal::v1::{BackupReport, GetRoomResponse, SharedSetting};
 use ordo_wire::v1::{ArchiveGap, LastBackup};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -108,7 +109,7 @@ impl BackupStatus {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records this node's current Raft and log state, expires stale reports of other members, and updates the metrics.

@@ -17,8 +17,8 @@ use cut_off_clients::CutOffClients;
 use gateways::GatewayWarnings;
 use ordo_wire::internal::v1::{GetRoomResponse, SharedSetting};
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 /// The latest results of this node's health checks.
@@ -188,7 +188,7 @@ impl Checks {
 
     /// Locks the results, and first evicts the reports of nodes that have stopped responding.
     fn lock(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state
             .others
             .retain(|_, other| other.at.elapsed() < RESOURCES_OLD);

@@ -17,8 +17,9 @@ use crate::limits::RESOURCES_OLD;
 use ordo_storage::{Membership, StateHash};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::{self, ClusterProblemKind as Kind};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -87,7 +88,7 @@ impl Divergence {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Restores from the file DIVERGED whether this node had diverged before the current start.

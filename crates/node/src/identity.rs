@@ -8,12 +8,12 @@ pub(crate) mod markers;
 
 use crate::config::Config;
 use figment::providers::{Format, Toml};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use uuid::Uuid;
 
 pub(crate) const IDENTITY: &str = "IDENTITY";
@@ -202,10 +202,7 @@ impl Identity {
     /// The id of the node's cluster; `None` until the node joins one through `ordo cluster init` or `ordo cluster add`.
     #[must_use]
     pub fn cluster_id(&self) -> Option<Uuid> {
-        *self
-            .cluster_id
-            .lock()
-            .expect("no code panics while it holds this lock")
+        *self.cluster_id.lock()
     }
 
     /// The data directory.
@@ -224,10 +221,7 @@ impl Identity {
     /// # Errors
     /// If the node belongs to another cluster, or the write fails.
     pub fn adopt(&self, cluster_id: Uuid) -> Result<(), IdentityError> {
-        let mut own = self
-            .cluster_id
-            .lock()
-            .expect("no code panics while it holds this lock");
+        let mut own = self.cluster_id.lock();
         match *own {
             Some(own) if own == cluster_id => Ok(()),
             Some(own) => Err(IdentityError::OtherCluster {

@@ -1,9 +1,9 @@
 //! Identifiers that several layers share.
 
 use ordo_core::{DestinationNumber, InterfaceId, Sequence};
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
@@ -49,9 +49,6 @@ pub struct SubscriptionKey {
 
 /// Generates a random UUID from `rng`.
 pub(crate) fn draw_uuid(rng: &Mutex<StdRng>) -> Uuid {
-    let random = rng
-        .lock()
-        .expect("no code panics while it holds this lock")
-        .random();
+    let random = rng.lock().random();
     uuid::Builder::from_random_bytes(random).into_uuid()
 }

@@ -67,12 +67,12 @@ pub struct Membership {
     pub(crate) security: Arc<Security>,
     pub(crate) wall: WallClock,
     /// Generates the cluster id when the cluster is initialized.
-    pub(crate) rng: Arc<std::sync::Mutex<StdRng>>,
+    pub(crate) rng: Arc<parking_lot::Mutex<StdRng>>,
     /// Held during a membership change or leadership transfer, so that this node runs only one at a time.
     pub(crate) changing: Mutex<()>,
     /// This node's peer address in the membership, once a call to that address has been answered by this very process.
     /// See `redirects.rs`.
-    pub(crate) found_at: std::sync::Mutex<Option<String>>,
+    pub(crate) found_at: parking_lot::Mutex<Option<String>>,
 }
 
 impl Membership {

@@ -36,10 +36,11 @@ use ordo_core::{
     Reply, Resolve, ResolveKey, WallTime,
 };
 use ordo_wire::lease::BootClock;
+use parking_lot::{Mutex, MutexGuard};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot, watch};
 use wall_steps::WallSteps;
@@ -146,8 +147,7 @@ pub(crate) struct SharedProposer {
 
 impl SharedProposer {
     fn wall_steps(&self) -> MutexGuard<'_, WallSteps> {
-        let steps = self.wall_steps.lock();
-        steps.unwrap_or_else(PoisonError::into_inner)
+        self.wall_steps.lock()
     }
 
     /// Reads the wall clock to timestamp an entry, and records whether the clock has stepped.

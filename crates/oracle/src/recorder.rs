@@ -1,8 +1,9 @@
 //! Records a history during a run.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::history::{Event, EventBody, History, Traits};
@@ -114,8 +115,7 @@ impl Recorder {
 
     fn events(&self) -> MutexGuard<'_, Vec<Event>> {
         // Poisoning is harmless: a push either happens or does not, so a panic can't leave the list inconsistent.
-        let events = self.shared.events.lock();
-        events.unwrap_or_else(PoisonError::into_inner)
+        self.shared.events.lock()
     }
 }
 

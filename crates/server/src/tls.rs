@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::ready;
 use futures_util::{Stream, StreamExt};
 use ordo_tls::{Acceptor, Cause, HANDSHAKE_WITHIN, HandshakeError, Io, Session};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 /// Minimum time between two log lines about handshake failures with the same cause on one port.
@@ -80,10 +81,7 @@ impl TlsPort {
             return;
         }
         (self.on_failure)(error.cause);
-        let mut logged_at = self
-            .logged_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged_at = self.logged_at.lock();
         let last = logged_at.get(&error.cause);
         if last.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
             logged_at.insert(error.cause, Instant::now());

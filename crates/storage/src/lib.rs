@@ -11,7 +11,6 @@ mod disk;
 mod driver;
 pub mod engine;
 mod error;
-mod lock;
 pub mod log;
 mod machine;
 mod raft_log;

@@ -30,7 +30,6 @@ pub(crate) mod receive;
 pub(crate) mod send;
 
 use crate::error::StoreError;
-use crate::lock::lock;
 use crate::store::StoreOptions;
 use crate::store::backend::Backend;
 use crate::store::directory::{
@@ -40,11 +39,12 @@ use crate::store::directory::{
 use crate::store::meta;
 use crate::types::{Snapshot, SnapshotDirectory, SnapshotMeta};
 use manifest::{Manifest, SnapshotFile};
+use parking_lot::Mutex;
 use pinned::{PINNED, Pins};
 use progress::Progress;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 const BUILDING: &str = "building";
@@ -132,7 +132,7 @@ impl SnapshotStore {
             log_is_long: AtomicBool::new(false),
             pins: Arc::default(),
         };
-        *lock(&snapshots.newest) = Kept::newest_in(directory)?;
+        *snapshots.newest.lock() = Kept::newest_in(directory)?;
         Ok(snapshots)
     }
 
@@ -164,12 +164,13 @@ impl SnapshotStore {
 
     /// Returns the newest snapshot, if there is any.
     pub(crate) fn newest(&self) -> Option<Snapshot> {
-        lock(&self.newest).as_ref().map(Kept::snapshot)
+        self.newest.lock().as_ref().map(Kept::snapshot)
     }
 
     /// Returns the last log index that the newest snapshot covers, or 0 if there is no snapshot.
     pub(crate) fn newest_index(&self) -> u64 {
-        lock(&self.newest)
+        self.newest
+            .lock()
             .as_ref()
             .map_or(0, |kept| kept.manifest.index())
     }
@@ -183,7 +184,7 @@ impl SnapshotStore {
         &self,
         checkpoint: impl FnOnce(&Path) -> Result<u64, StoreError>,
     ) -> Result<(Snapshot, u64), StoreError> {
-        let _one_at_a_time = lock(&self.building);
+        let _one_at_a_time = self.building.lock();
         let path = self.directory.join(BUILDING);
         remove_directory(&path)?;
         let applied_before = checkpoint(&path)?;
@@ -237,7 +238,7 @@ impl SnapshotStore {
         unverified.files.retain(|file| !verified.contains(file));
         unverified.verify(from, &self.progress)?;
         // The snapshot is already this node's newest if it is being installed again after a crash.
-        if let Some(kept) = lock(&self.newest).as_ref().filter(|kept| kept.path == from) {
+        if let Some(kept) = self.newest.lock().as_ref().filter(|kept| kept.path == from) {
             return Ok((kept.path.clone(), kept.manifest.names()));
         }
         let path = if from.parent() == Some(&self.directory) {
@@ -296,13 +297,13 @@ impl SnapshotStore {
         let engine = self.backend.open_to_read(directory)?;
         let bytes = memory::state_bytes(&*engine, directory.display().to_string(), &self.progress)?;
         let is_too_large = bytes > self.state_memory_bytes_max;
-        *lock(&self.too_large) = is_too_large.then(|| (meta.clone(), bytes));
+        *self.too_large.lock() = is_too_large.then(|| (meta.clone(), bytes));
         self.check_not_refused(meta)
     }
 
     /// Fails if [`Self::check_memory`] has already refused the snapshot that `meta` identifies.
     pub(crate) fn check_not_refused(&self, meta: &SnapshotMeta) -> Result<(), StoreError> {
-        match &*lock(&self.too_large) {
+        match &*self.too_large.lock() {
             Some((refused, bytes)) if refused == meta => Err(StoreError::Transfer(format!(
                 "its state needs at least {bytes} bytes of memory, and limits.memory_bytes is {}; raise the \
                  limit, or wait until the backlog is smaller",
@@ -319,7 +320,7 @@ impl SnapshotStore {
 
     /// Returns the manifest and path of the newest snapshot, if there is any.
     pub(crate) fn newest_kept(&self) -> Option<Kept> {
-        lock(&self.newest).clone()
+        self.newest.lock().clone()
     }
 
     /// Links or copies the snapshot in the external directory `from` into `snapshots/copying`, and returns the new
@@ -342,7 +343,7 @@ impl SnapshotStore {
     /// The snapshot at `path` is deleted instead if the existing snapshot covers more of the log, or covers the same
     /// entries with the same table files.
     fn keep(&self, path: PathBuf, manifest: Manifest) -> Result<Kept, StoreError> {
-        let mut newest = lock(&self.newest);
+        let mut newest = self.newest.lock();
         let name = match newest.as_ref() {
             Some(kept) if kept.manifest.index() >= manifest.index() => {
                 if kept.manifest.meta != manifest.meta || kept.manifest.has_tables_of(&manifest) {

@@ -34,7 +34,6 @@ mod write_buffer;
 
 use crate::driver::Driver;
 use crate::error::StoreError;
-use crate::lock::lock;
 use crate::snapshot::SnapshotStore;
 use crate::types::LogId;
 use backend::Backend;
@@ -44,10 +43,11 @@ use engine::{Engine, EngineFactory, Sizes};
 use load::StateRows;
 use meta::Applied;
 use ordo_core::{Key, Row, State};
+use parking_lot::{Mutex, RwLock};
 use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 use write_buffer::WriteBuffer;
 
@@ -206,7 +206,7 @@ impl StateStore {
     /// Sets the callback for the store's first failure, such as corruption or an I/O error, after which the node must
     /// stop. If the store has already failed, the callback runs immediately.
     pub fn on_failure(&self, report: impl FnOnce(&StoreError) + Send + 'static) {
-        *lock(&self.inner.on_failure) = Some(Box::new(report));
+        *self.inner.on_failure.lock() = Some(Box::new(report));
         if let Some(error) = self.inner.failure.get() {
             self.report(error);
         }
@@ -215,13 +215,13 @@ impl StateStore {
     /// Returns the last applied log id and membership.
     #[must_use]
     pub fn applied(&self) -> Applied {
-        lock(&self.inner.applied).clone()
+        self.inner.applied.lock().clone()
     }
 
     /// Returns the last applied log id, without cloning the membership.
     #[must_use]
     pub fn last_applied(&self) -> Option<LogId> {
-        lock(&self.inner.applied).last_log_id
+        self.inner.applied.lock().last_log_id
     }
 
     /// Returns the last applied index that is durable in the store, or 0 if there is none. The log must not be purged
@@ -278,7 +278,7 @@ impl StateStore {
             buffered_bytes: buffer.buffered_bytes(),
             written_bytes: written,
             compaction_bytes: compacted,
-            cache_bytes: lock(&self.inner.cache).bytes() as u64,
+            cache_bytes: self.inner.cache.lock().bytes() as u64,
             flushed_index: self.flushed_index(),
         }
     }
@@ -309,13 +309,7 @@ impl StateStore {
 
     /// Returns the write buffer in front of the current engine.
     pub(crate) fn engine(&self) -> Arc<WriteBuffer> {
-        Arc::clone(
-            &self
-                .inner
-                .engine
-                .read()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        Arc::clone(&self.inner.engine.read())
     }
 
     /// Returns the store's backend.
@@ -342,7 +336,7 @@ impl StateStore {
     }
 
     fn report(&self, error: &StoreError) {
-        if let Some(report) = lock(&self.inner.on_failure).take() {
+        if let Some(report) = self.inner.on_failure.lock().take() {
             report(error);
         }
     }
@@ -351,11 +345,7 @@ impl StateStore {
         &self,
         run: impl FnOnce(&WriteBuffer) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let engine = self
-            .inner
-            .engine
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let engine = self.inner.engine.read();
         run(&engine).inspect_err(|error| self.fail(error))
     }
 

@@ -5,9 +5,10 @@
 //! operation, so that a test can stop at any point.
 
 use ordo_storage::{Disk, DiskFile};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 const SECTOR: usize = 512;
 
@@ -72,7 +73,7 @@ impl MemDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the number of mutating operations (writes, syncs and directory operations) so far.

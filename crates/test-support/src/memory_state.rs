@@ -10,6 +10,7 @@ use ordo_storage::engine::{
     encode_row, put_mutations,
 };
 use ordo_storage::{StateHasher, StoreError, decode_key};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +18,7 @@ use std::fs;
 use std::io;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 /// The name of the only file in a checkpoint directory, which holds all rows.
 const ROWS: &str = "rows";
@@ -124,7 +125,7 @@ pub enum Flawed {
 
 impl fmt::Debug for MemoryState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        lock(&self.flushed).fmt(f)
+        self.flushed.lock().fmt(f)
     }
 }
 
@@ -133,7 +134,7 @@ impl MemoryState {
     /// write at different times are excluded.
     #[must_use]
     pub fn digest(&self) -> u128 {
-        *lock(&self.digest)
+        *self.digest.lock()
     }
 
     /// Creates an empty store in which the operation `what` mishandles the rows that `flaw` selects, to test that the
@@ -183,7 +184,7 @@ impl MemoryState {
     /// copy.
     #[must_use]
     pub fn after_crash(&self) -> Self {
-        let rows = lock(&self.flushed).clone();
+        let rows = self.flushed.lock().clone();
         Self {
             digest: Arc::new(Mutex::new(rows.digest)),
             flushed: Arc::new(Mutex::new(rows)),
@@ -208,8 +209,8 @@ impl EngineFactory for MemoryState {
     }
 
     fn open_current(&self) -> Result<Arc<dyn Engine>, StoreError> {
-        let rows = lock(&self.flushed).clone();
-        *lock(&self.digest) = rows.digest;
+        let rows = self.flushed.lock().clone();
+        *self.digest.lock() = rows.digest;
         Ok(self.clone().engine(rows))
     }
 
@@ -234,12 +235,12 @@ struct MemoryEngine {
 
 impl MemoryEngine {
     fn rows(&self) -> RwLockReadGuard<'_, MemoryRows> {
-        self.rows.read().unwrap_or_else(PoisonError::into_inner)
+        self.rows.read()
     }
 
     fn flush(&self) {
         let mut flushed = self.rows().clone();
-        let mut last = lock(&self.flushed.flushed);
+        let mut last = self.flushed.flushed.lock();
         let left_out = |key: &[u8]| self.flushed.affects(Flawed::Flushes, key);
         let left_as_it_was = |key: &[u8]| self.flushed.affects(Flawed::Updates, key);
         flushed
@@ -257,22 +258,22 @@ impl MemoryEngine {
 impl Engine for MemoryEngine {
     fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
         if matches!(self.flushed.flaw, Some((Flawed::Reads, _))) {
-            *lock(&self.stale) = Some(self.rows().clone());
+            *self.stale.lock() = Some(self.rows().clone());
         }
-        fill(&mut *self.rows.write().unwrap_or_else(PoisonError::into_inner));
+        fill(&mut *self.rows.write());
         self.flush();
         Ok(())
     }
 
     fn is_buffered(&self, fill: &mut dyn FnMut(&mut dyn Batch)) {
-        let mut buffered = lock(&self.buffered);
+        let mut buffered = self.buffered.lock();
         let rows = buffered.get_or_insert_with(|| self.rows().clone());
         fill(rows);
-        *lock(&self.flushed.digest) = rows.digest;
+        *self.flushed.digest.lock() = rows.digest;
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(match &*lock(&self.stale) {
+        Ok(match &*self.stale.lock() {
             Some(stale) if self.flushed.affects(Flawed::Reads, key) => stale.rows.get(key).cloned(),
             _ => self.rows().rows.get(key).cloned(),
         })
@@ -310,8 +311,8 @@ impl Engine for MemoryEngine {
 
     fn take_over(&self) {
         let rows = self.rows();
-        *lock(&self.flushed.flushed) = rows.clone();
-        *lock(&self.flushed.digest) = rows.digest;
+        *self.flushed.flushed.lock() = rows.clone();
+        *self.flushed.digest.lock() = rows.digest;
     }
 
     fn retire(&self) {}
@@ -396,8 +397,4 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Stor
         path,
         error: Arc::new(error),
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

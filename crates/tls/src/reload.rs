@@ -7,7 +7,8 @@ use crate::error::LoadError;
 use crate::files::{Contents, Material, now_ms};
 use crate::own::Checked;
 use crate::settings::{Protocol, Settings};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval at which the TLS files are polled for changes.
@@ -165,10 +166,7 @@ impl<T> Reloading<T> {
                 let certificate = &self.settings.certificate;
                 let ca = &self.settings.ca;
                 tracing::info!(?certificate, ?ca, "reloaded the TLS files");
-                *loaded = new
-                    .loaded
-                    .into_inner()
-                    .unwrap_or_else(PoisonError::into_inner);
+                *loaded = new.loaded.into_inner();
                 return true;
             }
             Ok(None) => loaded.status.error = None,
@@ -182,7 +180,7 @@ impl<T> Reloading<T> {
     }
 
     fn loaded(&self) -> MutexGuard<'_, Loaded<T>> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loaded.lock()
     }
 }
 

@@ -4,10 +4,11 @@
 //! each name has at most one in flight. Lookups run on plain threads, because a runtime would wait for its blocking
 //! tasks at shutdown. A result that comes too late for one connection is used by the next.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -115,7 +116,7 @@ impl Resolver {
     }
 
     fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Host>>> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hosts.lock()
     }
 }
 
@@ -149,7 +150,7 @@ mod tests {
     async fn the_last_addresses_serve_while_dns_hangs_or_fails() {
         let (answers, answer) = std::sync::mpsc::channel();
         let answer = Mutex::new(answer);
-        let next = move |_: &str| answer.lock().unwrap().recv().map_err(io::Error::other)?;
+        let next = move |_: &str| answer.lock().recv().map_err(io::Error::other)?;
         let resolver = Resolver::new(Arc::new(next));
         let answer = async |answer| {
             let mut host = resolver.refresh("n1").subscribe();

@@ -10,11 +10,12 @@ mod visitor;
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ordo_client::proto::GetCallerResponse;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::login::Tokens;
@@ -57,7 +58,7 @@ impl Session {
 
     fn keep<T: Any + Send + Sync>(&self, value: T) -> String {
         let id = random_id();
-        let mut values = lock(&self.values);
+        let mut values = self.values.lock();
         if values.len() == VALUES_MAX {
             values.pop_front();
         }
@@ -66,7 +67,7 @@ impl Session {
     }
 
     fn limit<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
-        let mut values = lock(&self.values);
+        let mut values = self.values.lock();
         let mut counted = 0;
         for at in (0..values.len()).rev() {
             if values[at].1.downcast_ref().is_some_and(&counts) {
@@ -79,7 +80,7 @@ impl Session {
     }
 
     fn kept<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
-        let mut values = lock(&self.values);
+        let mut values = self.values.lock();
         let at = values.iter().position(|(kept, _)| kept == id)?;
         let (id, value) = values.remove(at)?;
         values.push_back((id, Arc::clone(&value)));
@@ -96,10 +97,6 @@ pub(crate) fn random_id() -> String {
 /// that timing reveals nothing about them.
 pub(crate) fn digest(secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(secret))
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The clerk, a client that acts as the site's producer and operator.
 
+use super::Site;
 use super::plan::{BUSIEST, Incident, name_of, number_of};
-use super::{Site, lock};
 use ordo_client::proto::{
     Decision, ListHeldRequest, ListProblemsRequest, Problem, ProblemKind, ResolveMessageRequest,
     Severity,
@@ -29,7 +29,7 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
     let admin = cluster.admin();
     let producer = cluster.producer().start()?;
     loop {
-        let next = lock(&site.tasks).front().copied();
+        let next = site.tasks.lock().front().copied();
         let Some(task) = next else {
             site.task_added.notified().await;
             continue;
@@ -47,7 +47,7 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
             Task::CheckStatus(severity) => check_status(&site, &admin, severity).await?,
             Task::ReadListed => read_listed(&site, &admin).await?,
         }
-        lock(&site.tasks).pop_front();
+        site.tasks.lock().pop_front();
     }
 }
 

@@ -9,13 +9,13 @@ use crate::{Nodes, PATIENCE, free_addresses};
 use anyhow::{Context, Result, ensure};
 use ordo_client::Cluster;
 use ordo_tls::issue::{Subject, valid_for};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -146,12 +146,12 @@ impl Site {
     pub fn step(&self, text: impl std::fmt::Display) {
         let line = format!("{:>7.1} s  {text}", self.began.elapsed().as_secs_f64());
         println!("{line}");
-        let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.steps.lock();
         steps.push(line);
     }
 
     pub fn steps(&self) -> String {
-        let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let steps = self.steps.lock();
         steps.join("\n")
     }
 

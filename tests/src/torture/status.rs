@@ -4,9 +4,9 @@ use super::site::Site;
 use super::until_within;
 use crate::PATIENCE;
 use anyhow::{Context, Result, ensure};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The JSON output of `ordo status`.
 pub struct Status(pub(super) Value);
@@ -25,7 +25,7 @@ pub struct Alarms(Mutex<BTreeSet<String>>);
 
 impl Alarms {
     pub fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Those that have none of these kinds.

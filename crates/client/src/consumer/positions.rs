@@ -6,10 +6,11 @@ use crate::uuid_of;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use ordo_wire::v1::{PositionQuery, StoredPosition};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -68,11 +69,7 @@ impl PositionStore {
             Ok(Err(_)) => "the store panicked".to_owned(),
             Err(_) => format!("no result within {READ_WITHIN:?}"),
         };
-        let mut logged_at = self
-            .0
-            .logged_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged_at = self.0.logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= FAILURE_LOGGED_EVERY) {
             *logged_at = Some(Instant::now());
             tracing::warn!(destination, error, "cannot read stored positions; retrying");

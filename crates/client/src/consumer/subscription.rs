@@ -250,7 +250,7 @@ impl fmt::Debug for Subscription {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
     use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
     use std::task::{Context, Wake, Waker};
 
@@ -408,7 +408,7 @@ mod tests {
                 }
             }
             let first = {
-                let mut begun = begun.lock().unwrap();
+                let mut begun = begun.lock();
                 let is_again = begun.contains(&delivery.sequence());
                 assert_eq!(delivery.repeats(), u32::from(is_again));
                 begun.push(delivery.sequence());
@@ -423,14 +423,14 @@ mod tests {
         let play = async {
             tokio::time::sleep(ABORT_WITHIN + MOMENT).await;
             assert_eq!(aborted.load(Ordering::Relaxed), 1);
-            assert_eq!(*begun.lock().unwrap(), [1]);
+            assert_eq!(*begun.lock(), [1]);
             shared.lease.answered(shared.lease.now());
             tokio::time::sleep(MOMENT).await;
             shared.close();
         };
         let (result, ()) = tokio::join!(subscription.run(handle), play);
         result.unwrap();
-        assert_eq!(*begun.lock().unwrap(), [1, 1, 2, 3]);
+        assert_eq!(*begun.lock(), [1, 1, 2, 3]);
     }
 
     #[tokio::test(start_paused = true)]

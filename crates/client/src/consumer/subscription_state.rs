@@ -14,10 +14,10 @@ use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::{
     self, AnswerAck, AnswerUnavailable, Reason, ReceiverReply, Subscribe, SubscriptionGranted,
 };
+use parking_lot::{Mutex, MutexGuard};
 use prefix::{Notice, Prefix};
 use relay::Relay;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
@@ -165,7 +165,7 @@ impl SubscriptionState {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, SubscriptionInner> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Builds the `Subscribe` request that asks for the grant, including the receiver's current position.

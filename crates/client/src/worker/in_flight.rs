@@ -12,12 +12,13 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use ordo_wire::limits::{FRAME_EXTENDS_MAX, FRAME_ITEMS_MAX};
 use ordo_wire::v1::{WorkAssignment, WorkExtend};
+use parking_lot::Mutex;
 use reports::Report;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::iter;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -320,11 +321,7 @@ impl InFlightWork {
     /// Takes as many requested lease extensions as fit into a frame, skipping assignments whose handler has finished.
     /// The remaining requests wait for the next frame.
     pub(super) fn next_extends(&mut self) -> Vec<WorkExtend> {
-        let mut wanted = self
-            .extensions
-            .wanted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut wanted = self.extensions.wanted.lock();
         let extends = iter::from_fn(|| wanted.pop_first())
             .take(FRAME_EXTENDS_MAX)
             .filter_map(|token| {
@@ -451,12 +448,7 @@ mod tests {
             .clone()
             .map(|token| (token, running(token)))
             .collect();
-        in_flight
-            .extensions
-            .wanted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .extend(tokens);
+        in_flight.extensions.wanted.lock().extend(tokens);
         assert_eq!(in_flight.next_extends().len(), FRAME_EXTENDS_MAX);
         assert_eq!(in_flight.next_extends().len(), 1);
         assert_eq!(in_flight.next_extends().len(), 0);

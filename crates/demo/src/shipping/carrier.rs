@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,6 +13,7 @@ use axum::{Json, Router};
 use ordo_cli_support::output;
 use ordo_cli_support::shutdown::input_ended;
 use ordo_client::Uuid;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
@@ -161,7 +162,7 @@ async fn show_books(State(office): State<Arc<Office>>) -> Json<Books> {
 
 impl Office {
     fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.desk.lock().unwrap_or_else(PoisonError::into_inner)
+        self.desk.lock()
     }
 
     fn open_desk(&self) -> Result<MutexGuard<'_, Desk>, StatusCode> {

@@ -1,6 +1,5 @@
 //! The consumer that notifies customers: it sends each shipping notice as an email over SMTP.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -8,6 +7,7 @@ use futures_util::{SinkExt, StreamExt};
 use lettre::message::{Mailbox, header::ContentType};
 use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use ordo_client::{Answer, Delivery, Uuid};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::codec::{Framed, LinesCodec, LinesCodecError};
@@ -75,7 +75,7 @@ impl Mailer {
 
     /// Returns the (sequence, message id) of each notice whose email the SMTP server accepted, in sending order.
     pub fn sent(&self) -> MutexGuard<'_, Vec<(u64, Uuid)>> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sent.lock()
     }
 }
 

@@ -1,12 +1,12 @@
 //! The shop's simulated staff, who act as the operator for failed orders.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use axum::http::Method;
 use ordo_client::Admin;
 use ordo_client::proto::{DeadLetter, DeadLetterCause, Decision, ResolveKeyRequest};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use super::super::screen::Screen;
@@ -40,9 +40,7 @@ impl<'a> Staff<'a> {
 
     /// Returns the dead letters found so far, without duplicates.
     pub fn dead_letters(&self) -> MutexGuard<'_, Vec<DeadLetter>> {
-        self.dead_letters
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.dead_letters.lock()
     }
 
     /// Polls for dead letters and resolves them, until the future is dropped.

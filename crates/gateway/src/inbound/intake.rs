@@ -11,12 +11,13 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_client::{Cluster, Message, Producer, ProducerBuilder, Receipt, SendError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -276,5 +277,5 @@ impl<K: Sink> Intake<K> {
 
 fn lock(all: &Mutex<InFlightMessages>) -> MutexGuard<'_, InFlightMessages> {
     // Ignore poisoning: a panic cannot leave the map inconsistent.
-    all.lock().unwrap_or_else(PoisonError::into_inner)
+    all.lock()
 }

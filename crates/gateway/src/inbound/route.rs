@@ -10,7 +10,7 @@
 //! that a paused interface does not hold up the others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -21,6 +21,7 @@ use ordo_client::proto::{
 use ordo_client::{Admin, CallError, Reason};
 use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal};
 use ordo_hl7::msh::Msh;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -262,7 +263,7 @@ impl<K: Sink> RoutedInterfaces<K> {
 
     fn known(&self) -> MutexGuard<'_, KnownInterfaces<K>> {
         // Ignore poisoning: a panic cannot leave the cache inconsistent.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

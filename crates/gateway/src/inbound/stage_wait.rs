@@ -6,7 +6,7 @@
 //! timeout, and [`StallBreaker`] then keeps the listener's senders from waiting for that stage.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -14,6 +14,7 @@ use futures_util::{StreamExt, stream};
 use ordo_client::proto::{StageOutcome, StageOutcomeKind as Kind};
 use ordo_client::{CallError, Cluster};
 use ordo_wire::limits::AWAITED_MESSAGES_MAX;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -250,7 +251,7 @@ impl StageWait {
     }
 
     fn stall(&self) -> MutexGuard<'_, Stall> {
-        self.stall.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stall.lock()
     }
 }
 

@@ -1,12 +1,13 @@
 //! State that all `[[send]]` tables with the same address share about the receiver: the learned reply behavior, and
 //! recent internal errors (HL7 error codes 206 and 207). Only recording an error or new behavior takes a lock.
 
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, OnceLock, PoisonError};
 
 use ordo_client::Position;
 use ordo_client::proto::ReceiverHabits;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -43,10 +44,7 @@ impl Address {
     /// has had such an error since the receiver last accepted one.
     pub(super) fn note_error(&self, message: Position, now: Instant) -> Option<Position> {
         self.first_error_at.get_or_init(|| now);
-        let mut last = self
-            .last_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_error.lock();
         let is_alone =
             last.is_none_or(|(at, only)| only == Some(message) || self.has_accepted_after(at));
         last.insert((now, is_alone.then_some(message))).1

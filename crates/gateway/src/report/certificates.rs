@@ -1,13 +1,14 @@
 //! Warns of expiring TLS certificates: the gateway's own, and those of its *partners*, the senders and receivers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_tls::{Certificate, date};
 use ordo_wire::gateway_report::{SENDER_WARNING_LASTS, age_ms};
 use ordo_wire::request::quoted;
 use ordo_wire::v1::{ClusterProblemKind as Kind, GatewayWarning};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Subject;
@@ -81,7 +82,7 @@ impl PartnerCertificates {
     }
 
     fn partners(&self) -> MutexGuard<'_, BTreeMap<String, Partner>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

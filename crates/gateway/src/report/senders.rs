@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ordo_wire::gateway_report::{
@@ -14,6 +13,7 @@ use ordo_wire::gateway_report::{
 use ordo_wire::v1::{
     ClusterProblemKind as Kind, GatewayWarning, ReportGatewayResponse, SenderPass,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Subject;
@@ -181,7 +181,7 @@ impl SenderTroubles {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 

@@ -1,13 +1,14 @@
 //! An endpoint's signing secrets and `Authorization` value, which are reloaded when their files change.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use http::HeaderValue;
 use ordo_tls::{FileStatus, LoadError, Reload};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::{Problem, WebhookConfig};
 
@@ -57,7 +58,7 @@ impl Secrets {
     }
 
     fn loaded(&self) -> MutexGuard<'_, (Arc<Keys>, Option<LoadError>)> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loaded.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Acts as the worker of a stage, by posting each assignment to an HTTP endpoint.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use http::header::TRAILER;
@@ -9,6 +9,7 @@ use http::{HeaderMap, StatusCode};
 use ordo_client::{Assignment, Cluster, Outcome, Uuid, WorkError};
 use ordo_server::http_content::{check_plain, is_multipart, message_headers};
 use ordo_wire::phrases::gateway::CUT_OFF;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -238,10 +239,7 @@ impl Stage {
     }
 
     fn may_warn(&self) -> bool {
-        let mut at = self
-            .warned_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut at = self.warned_at.lock();
         let is_due = at.is_none_or(|at| at.elapsed() >= WARN_EVERY);
         if is_due {
             *at = Some(Instant::now());
@@ -252,10 +250,7 @@ impl Stage {
     /// Updates an interface's run of consecutive rejections with a response. For a rejection, returns the number of
     /// other messages in the run. A message counts once, however often the circuit breaker retries it.
     fn count(&self, interface_id: Uuid, sequence: u64, meaning: OnStatus) -> u32 {
-        let mut counts = self
-            .rejections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.rejections.lock();
         if meaning == OnStatus::Ack {
             counts.remove(&interface_id);
         }

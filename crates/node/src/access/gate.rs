@@ -16,10 +16,11 @@ use ordo_core::access::{
 use ordo_wire::access::{grant_to_proto, identity_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -369,7 +370,7 @@ impl Gate {
 
     /// Returns true if this address has failed to authenticate too often.
     pub(crate) fn is_limited(&self, address: Option<IpAddr>) -> bool {
-        lock(&self.failures).is_limited(address)
+        self.failures.lock().is_limited(address)
     }
 
     /// Records a denial in the metrics, the log and the next audit summary, and returns the failure to send to the
@@ -385,14 +386,18 @@ impl Gate {
         } else {
             ""
         };
-        if lock(&self.denials).add(&name, &format!("{rpc}{mark}: {}", failure.text)) {
+        if self
+            .denials
+            .lock()
+            .add(&name, &format!("{rpc}{mark}: {}", failure.text))
+        {
             let outcome = if is_enforced { "was" } else { "would be" };
             tracing::warn!(caller = %name, rpc, "a request {outcome} denied: {}", failure.text);
         }
         // Only unknown credentials are rate-limited, so the holder of an expired or revoked one always learns the real
         // reason.
         let is_unknown = failure.reason == Reason::Unauthenticated;
-        if is_enforced && is_unknown && lock(&self.failures).add(caller.address) {
+        if is_enforced && is_unknown && self.failures.lock().add(caller.address) {
             self.metrics.access.rate_limited.inc();
             let text = format!(
                 "too many failed authentications from this address: {}",
@@ -405,7 +410,7 @@ impl Gate {
 
     /// Drains the recorded denials if a summary is due, and returns the (caller name, detail text) of each audit row.
     pub(crate) fn take_denials(&self, node_id: u64) -> Vec<(String, String)> {
-        lock(&self.denials).take(node_id)
+        self.denials.lock().take(node_id)
     }
 }
 
@@ -432,10 +437,6 @@ fn expired(identity: &str, at_ms: u64) -> Failure {
         ordo_tls::date(at_ms)
     );
     Failure::new(Reason::CredentialsExpired, text)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

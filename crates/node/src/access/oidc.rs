@@ -18,9 +18,10 @@ use ordo_core::access::TokenHash;
 use ordo_wire::status::Failure;
 use ordo_wire::token::JWT_BYTES_MAX;
 use ordo_wire::v1::Reason;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Maximum number of verified tokens in the cache. The signature of a token that is not cached is checked again.
 const VERIFIED_MAX: usize = 4_096;
@@ -109,7 +110,7 @@ impl Verifier {
     /// Locks the cache of verified tokens. Clears the cache first if it was filled under another key set than `keys`,
     /// because a key may have been withdrawn.
     fn verified_by(&self, keys: &Arc<KeySet>) -> MutexGuard<'_, Verified> {
-        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut verified = self.verified.lock();
         if !Arc::ptr_eq(&verified.keys, keys) {
             verified.keys = Arc::clone(keys);
             verified.tokens.clear();

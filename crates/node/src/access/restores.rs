@@ -6,8 +6,9 @@ use ordo_backup::Mark;
 use ordo_core::{Incarnation, State};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
+use parking_lot::RwLock;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 /// The incarnation of this node's state, the number of interfaces under a restore hold, and whether the cluster is
 /// superseded.
@@ -45,14 +46,14 @@ impl Restores {
     pub(super) fn set_mark(&self, mark: Mark) -> bool {
         self.metrics.superseded.set(i64::from(!mark.is_removed));
         let new = (!mark.is_removed).then_some(mark);
-        let mut current = self.mark.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.mark.write();
         std::mem::replace(&mut *current, new) != new
     }
 
     /// Returns the failure with which a superseded cluster refuses calls; `None` if the cluster is not superseded. The
     /// reason `OldIncarnation` makes clients of every version try their other addresses.
     pub(crate) fn superseded(&self) -> Option<Failure> {
-        let mark = (*self.mark.read().unwrap_or_else(PoisonError::into_inner))?;
+        let mark = (*self.mark.read())?;
         let text = format!(
             "cluster {} was superseded {}, and serves no clients; use the new cluster, and stop the old nodes",
             mark.cluster_id,

@@ -6,8 +6,9 @@ use ordo_core::access::TOKEN_PREFIX;
 use ordo_core::limits::TOKENS_MAX;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -99,13 +100,11 @@ impl Usage {
     }
 
     fn last_used(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Instant>> {
-        self.last_used
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.last_used.lock()
     }
 
     fn open(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Open>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 

@@ -8,9 +8,10 @@
 
 use ordo_wire::request::quoted;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -86,7 +87,7 @@ impl CutOffClients {
 
     /// Locks the reports, and first discards those that have expired or concern another leader than `leader`.
     fn about(&self, leader: Option<LiveLeader>) -> MutexGuard<'_, Reports> {
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         let is_same = std::mem::replace(&mut reports.leader, leader) == leader && leader.is_some();
         let now = Instant::now();
         reports

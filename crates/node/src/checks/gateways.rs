@@ -14,10 +14,11 @@ use ordo_wire::v1::{
     ClusterProblem, ClusterProblemKind as Kind, ReportGatewayRequest, ReportGatewayResponse,
     SenderPass,
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -161,7 +162,7 @@ impl GatewayWarnings {
 
     /// Locks the warnings, and first discards those that have expired or belong to another term than `number`.
     fn of(&self, number: Option<u64>) -> MutexGuard<'_, Term> {
-        let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut term = self.0.lock();
         let is_same = std::mem::replace(&mut term.number, number) == number && number.is_some();
         let now = Instant::now();
         term.by_identity.retain(|_, warnings| {

@@ -5,7 +5,8 @@ use crate::identity::markers::{Marker, RebuildRecord};
 use crate::identity::{Identity, IdentityError};
 use ordo_storage::Membership;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Tracks the rebuild of this node, if one is in progress.
@@ -26,7 +27,7 @@ impl Rebuilding {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<RebuildRecord>> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 
     /// Loads the file REBUILD, which exists if a rebuild was in progress when the node last stopped.

@@ -7,7 +7,7 @@ use super::{ANSWER_WITHIN, Membership};
 use crate::raft::{identify, membership};
 use ordo_storage::Member;
 use ordo_wire::status::Failure;
-use std::sync::{MutexGuard, PoisonError};
+use parking_lot::MutexGuard;
 use tokio::time::timeout;
 
 impl Membership {
@@ -76,6 +76,6 @@ impl Membership {
     }
 
     fn found_at(&self) -> MutexGuard<'_, Option<String>> {
-        self.found_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found_at.lock()
     }
 }

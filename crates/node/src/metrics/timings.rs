@@ -2,12 +2,13 @@
 //! apply batch. The Prometheus library's histogram would take a lock for each message.
 
 use ordo_core::{BUCKET_BOUNDS_MS, Durations, RejectionPlace, Timings};
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 ordo_server::metrics! {
     /// Latencies and final rejections of the messages that this node applied while it was the leader.
@@ -39,7 +40,10 @@ impl TimingMetrics {
     /// earlier. Then updates `counted` to match `state`.
     pub(crate) fn follow(&self, counted: &mut Timings, state: &Timings) {
         if counted.delivery != state.delivery {
-            lock(&self.delivery.0).add_between(&counted.delivery, &state.delivery);
+            self.delivery
+                .0
+                .lock()
+                .add_between(&counted.delivery, &state.delivery);
             counted.delivery = state.delivery;
         }
         if counted.final_rejections != state.final_rejections {
@@ -54,7 +58,9 @@ impl TimingMetrics {
                 continue;
             }
             let earlier = earlier.copied().unwrap_or_default();
-            lock(&self.stages.0)
+            self.stages
+                .0
+                .lock()
                 .change_stage(name, |histogram| histogram.add_between(&earlier, later));
             match counted.stages.get_mut(name) {
                 Some(durations) => *durations = *later,
@@ -78,7 +84,7 @@ impl TimingMetrics {
 
 impl EncodeMetric for DeliveryHistogram {
     fn encode(&self, encoder: MetricEncoder<'_>) -> fmt::Result {
-        let durations = *lock(&self.0);
+        let durations = *self.0.lock();
         encode(&durations, encoder)
     }
 
@@ -90,7 +96,7 @@ impl EncodeMetric for DeliveryHistogram {
 impl EncodeMetric for StageHistograms {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         // Copy the histograms, so that the machine thread does not wait for the lock during encoding.
-        let stages = lock(&self.0).stages.clone();
+        let stages = self.0.lock().stages.clone();
         for (name, durations) in stages {
             let label = [("stage", name)];
             encode(&durations, encoder.encode_family(&label)?)?;
@@ -111,10 +117,6 @@ fn encode(durations: &Durations, mut encoder: MetricEncoder<'_>) -> fmt::Result 
     let sum = seconds(durations.sum_ms);
     let count = durations.count();
     encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_core::{BUCKET_BOUNDS_MS, Durations, State};
 use ordo_wire::v1;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Interval between two activity samples.
@@ -89,7 +89,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, v1::ActivitySample)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

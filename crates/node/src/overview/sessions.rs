@@ -3,9 +3,10 @@
 
 use crate::access::Caller;
 use crate::ids::SessionId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The open worker and consumer streams. The node's limit on concurrent calls bounds their number.
 #[derive(Default)]
@@ -40,7 +41,7 @@ impl Sessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Session>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Cluster time, as the leader counts it.
 
 use ordo_core::ClusterTime;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -24,32 +24,32 @@ struct Reading {
 impl ClusterClock {
     /// Resets the clock to 0. Time that this node counted in an earlier term, and never wrote to the log, is void.
     pub(super) fn clear(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Reading::default();
+        *self.0.lock() = Reading::default();
     }
 
     /// Starts the clock at `base`.
     pub fn start(&self, base: ClusterTime) {
-        let mut reading = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reading = self.0.lock();
         reading.time = base;
         reading.at = Some(Instant::now());
     }
 
     /// Restarts a stopped clock at the time that it last showed.
     pub(super) fn resume(&self) {
-        let mut reading = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reading = self.0.lock();
         reading.at.get_or_insert_with(Instant::now);
     }
 
     /// Stops the clock.
     pub fn stop(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).at = None;
+        self.0.lock().at = None;
     }
 
     /// Advances the clock by at most `STEP_MAX`, and returns the current cluster time. The leader calls this several
     /// times a second, so the cap rarely applies.
     #[must_use]
     pub fn now(&self) -> ClusterTime {
-        let mut reading = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reading = self.0.lock();
         if let Some(at) = reading.at {
             let now = Instant::now();
             let passed = now.saturating_duration_since(at);

@@ -3,8 +3,9 @@
 
 use ordo_storage::LeaderId;
 use ordo_wire::lease::BootClock;
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -169,7 +170,7 @@ impl Awake {
     /// Returns the time since the last suspension was detected, or `Duration::MAX` if there was none.
     fn awake_for(&self) -> Duration {
         let suspended = self.clock.suspended();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if suspended > seen.suspended + SUSPENSION_MIN {
             seen.suspended = suspended;
             seen.woken = Some(Instant::now());
@@ -240,7 +241,7 @@ mod tests {
         let at = Arc::clone(&acked);
         let clock = BootClock::new(move || Duration::from_secs(reported.load(Ordering::Relaxed)));
         let quorum = QuorumLease::new(clock);
-        let age = move || Some(at.lock().unwrap_or_else(PoisonError::into_inner).elapsed());
+        let age = move || Some(at.lock().elapsed());
         quorum.connect(Duration::from_secs(1), Box::new(age));
         advance(Duration::from_millis(500)).await;
         assert!(quorum.is_valid());
@@ -249,7 +250,7 @@ mod tests {
         assert!(!quorum.is_valid());
         advance(Duration::from_millis(100)).await;
         assert!(!quorum.is_valid());
-        *acked.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *acked.lock() = Instant::now();
         assert!(quorum.is_valid());
     }
 }

@@ -12,9 +12,10 @@ use super::PAYLOAD_ENTRIES_MAX;
 use futures_util::stream::{self, Fuse, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use ordo_storage::{TypeConfig, entry_bytes};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -190,7 +191,7 @@ impl Follower {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 }
 

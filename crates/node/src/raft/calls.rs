@@ -28,11 +28,12 @@ use ordo_storage::{Member, TypeConfig};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::GetClusterStatusRequest;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
+use parking_lot::{Mutex, MutexGuard};
 use proto::peer_service_client::PeerServiceClient;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
@@ -148,9 +149,7 @@ impl Peers {
     }
 
     fn places(&self) -> MutexGuard<'_, BTreeMap<(u64, Uuid), String>> {
-        self.places
-            .lock()
-            .expect("no code panics while it holds this lock")
+        self.places.lock()
     }
 
     /// Returns a client for a node, which connects to `address` or, if the node is not found there, to the node's
@@ -161,10 +160,7 @@ impl Peers {
         address: &str,
         purpose: Purpose,
     ) -> Result<PeerServiceClient<Channel>, Status> {
-        let mut channels = self
-            .channels
-            .lock()
-            .expect("no code panics while it holds this lock");
+        let mut channels = self.channels.lock();
         let key = (node_id, address.to_owned(), purpose);
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
@@ -183,10 +179,7 @@ impl Peers {
     /// The name may have resolved to an IP address that now belongs to another node.
     pub(super) fn reconnect_if_refused(&self, node_id: u64, status: &Status) {
         if status.code() == Code::FailedPrecondition {
-            let mut channels = self
-                .channels
-                .lock()
-                .expect("no code panics while it holds this lock");
+            let mut channels = self.channels.lock();
             channels.retain(|(id, address, _), _| {
                 *id != node_id || address.parse::<std::net::SocketAddr>().is_ok()
             });

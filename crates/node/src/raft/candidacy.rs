@@ -9,7 +9,7 @@
 use super::handle::Raft;
 use super::handshake::NodeName;
 use ordo_storage::{Membership, StoredMembership};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Enables and disables this node's candidacy in elections, according to the membership.
 pub(crate) struct Candidacy {
@@ -65,9 +65,7 @@ impl Candidacy {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<u64>> {
-        self.foreign_index
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.foreign_index.lock()
     }
 }
 

@@ -3,9 +3,10 @@
 //! A deadline doubles, up to four times its base value, when a request takes at least a third of the allowed time. The
 //! deadline halves again when a request takes less than an eighth.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
@@ -42,7 +43,7 @@ pub(super) struct Deadline {
 impl Deadlines {
     /// Returns the deadline for requests of kind `call` to `node_id`, creating it with the value `base` on first use.
     pub(super) fn of(&self, node_id: u64, call: Call, base: Duration) -> Deadline {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.entry((node_id, call))
             .or_insert_with(|| Deadline::new(base))
             .clone()

@@ -17,10 +17,11 @@
 use openraft::vote::RaftLeaderId;
 use ordo_storage::LeaderId;
 use ordo_wire::internal::v1::{RecallResponse, ShownByProcess};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// Maximum number of processes of one peer whose log positions are stored separately. Each restart of the peer is a new
@@ -154,10 +155,7 @@ pub(crate) struct Lost {
 
 impl Fences {
     pub(crate) fn of(&self, node_id: u64, storage_id: Uuid) -> Arc<Fence> {
-        let mut fences = self
-            .0
-            .lock()
-            .expect("no code panics while it holds this lock");
+        let mut fences = self.0.lock();
         let fence = fences.entry((node_id, storage_id));
         Arc::clone(fence.or_insert_with(|| {
             Arc::new(Fence {
@@ -257,10 +255,8 @@ impl Fence {
         Err(lost)
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state
-            .lock()
-            .expect("no code panics while it holds this lock")
+    fn state(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 }
 

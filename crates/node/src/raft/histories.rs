@@ -34,8 +34,9 @@ use ordo_storage::{LogId, Membership, StateStore, last_of};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
 use outsiders::Outsider;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -461,7 +462,7 @@ impl Histories {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -9,8 +9,9 @@ use crate::level::{BASE, ClusterLevel, SUPPORTED};
 use openraft::raft::AppendEntriesRequest;
 use ordo_storage::{EntryPayload, LeaderId, TypeConfig};
 use ordo_wire::entry::rules_of;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Error for a node that does not support a required feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +68,7 @@ impl Levels {
     }
 
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<u64, NodeLevel>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 
     /// Records the highest feature level that a peer supports, and logs an error if that is below the cluster's level.

@@ -15,9 +15,9 @@ use ordo_storage::log::WriteLatency;
 use ordo_storage::{LogId, Vote};
 use ordo_wire::internal::v1::ProbeResponse;
 use ordo_wire::v1::ClusterProblemKind as Kind;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -289,7 +289,7 @@ impl Liveness {
 
     /// Records contact with a leader: a leader's request has arrived, or this node is leading.
     pub(crate) fn led(&self) {
-        *self.led_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.led_at.lock() = Instant::now();
         self.has_had_leader.store(true, Ordering::Relaxed);
     }
 
@@ -300,7 +300,7 @@ impl Liveness {
 
     /// Returns the time since this node last received a leader's request or was the leader itself.
     pub(crate) fn unled_for(&self) -> Duration {
-        let at = self.led_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = self.led_at.lock();
         at.elapsed()
     }
 
@@ -337,7 +337,7 @@ impl Liveness {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

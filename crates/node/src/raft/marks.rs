@@ -10,8 +10,8 @@ use crate::identity::markers::Marker;
 use crate::identity::{Identity, IdentityError};
 use ordo_backup::Mark;
 use ordo_wire::internal::v1::ClusterMark;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The file SUPERSEDES, with the marks of the clusters that a restore or recovery has superseded.
 #[derive(Serialize, Deserialize)]
@@ -78,6 +78,6 @@ impl Marks {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

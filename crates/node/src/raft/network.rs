@@ -31,11 +31,12 @@ use ordo_storage::{
     entry_bytes,
 };
 use ordo_wire::internal::v1 as proto;
+use parking_lot::Mutex;
 use proto::peer_service_client::PeerServiceClient;
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -95,13 +96,7 @@ impl PeerNetwork {
             fence: self.peers.fences.of(target, member.storage_id),
             log: self.log.clone(),
             store: self.store.clone(),
-            reach: Arc::clone(
-                self.reach
-                    .lock()
-                    .expect("no code panics while it holds this lock")
-                    .entry(target)
-                    .or_default(),
-            ),
+            reach: Arc::clone(self.reach.lock().entry(target).or_default()),
         }
     }
 }

@@ -33,8 +33,8 @@ use ordo_wire::status::Failure;
 use proto::install_snapshot_request::Part;
 use proto::peer_service_server::PeerServiceServer;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -65,10 +65,10 @@ pub(crate) struct PeerService {
     backups: Option<Arc<BackupStatus>>,
     /// The text of the last refusal that was logged, and a rate limit. Both are needed because a refused node retries
     /// constantly, and an unknown caller may cause a different text each time.
-    refused: std::sync::Mutex<(String, LogThrottle)>,
+    refused: parking_lot::Mutex<(String, LogThrottle)>,
     /// Rate limit for logging failed snapshot transfers. A leader retries every second for as long as this node's disk
     /// is full.
-    unreceived: Arc<std::sync::Mutex<LogThrottle>>,
+    unreceived: Arc<parking_lot::Mutex<LogThrottle>>,
 }
 
 impl PeerService {
@@ -97,7 +97,7 @@ impl PeerService {
             public,
             backups,
             resources,
-            refused: std::sync::Mutex::default(),
+            refused: parking_lot::Mutex::default(),
             unreceived: Arc::default(),
         })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -123,7 +123,7 @@ impl PeerService {
             .and_then(|from| check_certificate(from, certificate, &self.tls).map(|()| from))
             .and_then(|from| check_caller_level(from, metadata, &self.levels).map(|()| from));
         from.inspect_err(|status| {
-            let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut refused = self.refused.lock();
             let (last, throttle) = &mut *refused;
             if last != status.message() && throttle.may_log() {
                 status.message().clone_into(last);
@@ -338,7 +338,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         let from = self.check(&request)?;
         let unreceived = Arc::clone(&self.unreceived);
         let report = move |status: &Status| {
-            let mut throttle = unreceived.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut throttle = unreceived.lock();
             if throttle.may_log() {
                 tracing::warn!(
                     node_id = from.node_id,

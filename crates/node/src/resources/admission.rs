@@ -14,11 +14,12 @@ use dead_letter_cap::DeadLetterCap;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, State};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
+use parking_lot::{Mutex, RwLock};
 use refusals::RefusalRecords;
 use std::collections::HashMap;
 use std::hint::black_box;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 /// Maximum number of subscriptions of all consumers together, which take about 250 MB of memory. One stream may have
 /// half of them, enough for five destinations on each of 25,000 interfaces.
@@ -125,16 +126,13 @@ impl Admission {
 
     /// Returns true if a subscription was refused at the limit in the last 10 s. Refused clients retry every 2 s.
     pub(crate) fn refuses_subscriptions(&self) -> bool {
-        let refused_at = self
-            .subscription_refused_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let refused_at = self.subscription_refused_at.lock();
         refused_at.is_some_and(|at| at.elapsed().as_secs() < 10)
     }
 
     /// Sets the reason to refuse all ingest because a memory or disk limit is reached. `None` accepts ingest again.
     pub fn set_full(&self, why: Option<String>) {
-        *self.full.lock().unwrap_or_else(PoisonError::into_inner) = why;
+        *self.full.lock() = why;
     }
 
     /// Sets how close the node is to its memory or disk limit. `left` is the remaining margin in thousandths, or `None`
@@ -142,7 +140,7 @@ impl Admission {
     /// fullest interface holds down to 0, so the fullest interfaces are refused first (guarantee 13).
     pub(crate) fn set_scarce(&self, left: Option<u64>) {
         let held_max = left.map_or(u64::MAX, |left| {
-            let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
+            let views = self.views.read();
             let most = views.by_id.values().map(|view| view.held()).max();
             most.unwrap_or(0).saturating_mul(left) / 1_000
         });
@@ -151,7 +149,7 @@ impl Admission {
 
     /// Sets the reason to refuse ingest while the state store's disk is not keeping up. `None` accepts ingest again.
     pub(crate) fn set_behind(&self, why: Option<String>) {
-        *self.behind.lock().unwrap_or_else(PoisonError::into_inner) = why;
+        *self.behind.lock() = why;
     }
 
     /// Sets the bytes of ingest that the disk can take, including those in flight.
@@ -162,41 +160,29 @@ impl Admission {
     /// The view of the interface called `name`, if there is one yet.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<Arc<InterfaceView>> {
-        self.views
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .by_name
-            .get(name)
-            .cloned()
+        self.views.read().by_name.get(name).cloned()
     }
 
     /// The view of an interface, if there is one yet.
     #[must_use]
     pub fn of(&self, id: InterfaceId) -> Option<Arc<InterfaceView>> {
-        self.views
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .by_id
-            .get(&id)
-            .cloned()
+        self.views.read().by_id.get(&id).cloned()
     }
 
     /// Prefetches these interfaces' views into the CPU cache, before a stream uses them one by one. With thousands of
     /// views most are not cached, and the locking in [`Self::of`] would keep the cache misses from overlapping.
     pub(crate) fn read_ahead(&self, ids: impl Iterator<Item = InterfaceId>) {
-        let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
+        let views = self.views.read();
         let known = ids.filter_map(|id| views.by_id.get(&id));
         black_box(known.fold(0, |read, view| {
-            read ^ Arc::strong_count(view)
-                ^ view.name.len()
-                ^ usize::from(view.config.is_poisoned())
+            read ^ Arc::strong_count(view) ^ view.name.len() ^ usize::from(view.config.is_locked())
         }));
     }
 
     /// Returns the view of an interface, creating it if needed. Must run on the machine thread, so that no later change
     /// is missed.
     pub fn learn(&self, interface: &Interface) -> Arc<InterfaceView> {
-        let mut views = self.views.write().unwrap_or_else(PoisonError::into_inner);
+        let mut views = self.views.write();
         if let Some(view) = views.by_id.get(&interface.id) {
             return Arc::clone(view);
         }
@@ -235,7 +221,7 @@ impl Admission {
     /// Updates the message counts in the views of the `changed` interfaces. Runs on the machine thread.
     pub(crate) fn count(&self, state: &State, changed: &[InterfaceId]) {
         self.dead_letter_cap.follow(state);
-        let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
+        let views = self.views.read();
         let known = changed.iter().filter_map(|id| {
             let view: &InterfaceView = views.by_id.get(id)?;
             Some((view, state.interface(*id)?))
@@ -254,7 +240,7 @@ impl Admission {
     /// Removes the view of a deleted interface, whose name may soon be reused. Outstanding permits still release their
     /// capacity as usual.
     fn forget(&self, id: InterfaceId) {
-        let mut views = self.views.write().unwrap_or_else(PoisonError::into_inner);
+        let mut views = self.views.write();
         if let Some(view) = views.by_id.remove(&id) {
             views.by_name.remove(&view.name);
         }
@@ -262,7 +248,7 @@ impl Admission {
 
     /// Removes all views. Called when the state was replaced, or leadership has changed.
     pub(crate) fn clear(&self) {
-        *self.views.write().unwrap_or_else(PoisonError::into_inner) = Views::default();
+        *self.views.write() = Views::default();
     }
 
     /// Reserves capacity for as many messages as fit, in order; `bytes` holds their sizes. Returns the reservation, the
@@ -357,14 +343,14 @@ impl Admission {
         } else if config.draining {
             Some(view.paused("draining: it accepts no new messages and finishes those it has"))
         } else {
-            let full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
+            let full = self.full.lock();
             let full = full.as_ref().map(|why| node_full(why.clone()));
             let dead_letters = view.dead_letters.load(Ordering::Relaxed);
             let halted = self.dead_letter_cap.refusal(&view.name, dead_letters);
             halted.or(full).or_else(|| self.holds_most(view))
         };
         refusal.or_else(|| {
-            let behind = self.behind.lock().unwrap_or_else(PoisonError::into_inner);
+            let behind = self.behind.lock();
             behind.as_ref().map(|why| node_full(why.clone()))
         })
     }
@@ -420,17 +406,14 @@ impl InterfaceView {
         }
         self.is_ingest_held
             .store(interface.is_ingest_held(), Ordering::Relaxed);
-        let quarantined = self.quarantined.write();
-        *quarantined.unwrap_or_else(PoisonError::into_inner) =
-            interface.quarantine_text().map(Arc::from);
-        let config = self.config.write();
-        *config.unwrap_or_else(PoisonError::into_inner) = Arc::clone(&interface.config);
+        *self.quarantined.write() = interface.quarantine_text().map(Arc::from);
+        *self.config.write() = Arc::clone(&interface.config);
     }
 
     /// Returns the interface's current configuration.
     #[must_use]
     pub fn config(&self) -> Arc<InterfaceConfig> {
-        Arc::clone(&self.config.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.config.read())
     }
 
     /// Returns the number of messages that the interface holds: those that some destination has not finished, those in
@@ -448,9 +431,7 @@ impl InterfaceView {
     /// Returns the refusal for a quarantined interface; `None` if the interface is not quarantined.
     pub(crate) fn quarantined(&self) -> Option<Transient> {
         let quarantined = self.quarantined.read();
-        let text = quarantined
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()?;
+        let text = quarantined.clone()?;
         Some(Transient {
             reason: Reason::Quarantined,
             text: text.to_string(),
@@ -552,8 +533,7 @@ impl SubscriptionPermits {
         if !self.admission.refuses_subscriptions() {
             tracing::warn!("refusing subscriptions: {text}");
         }
-        let refused_at = self.admission.subscription_refused_at.lock();
-        *refused_at.unwrap_or_else(PoisonError::into_inner) = Some(tokio::time::Instant::now());
+        *self.admission.subscription_refused_at.lock() = Some(tokio::time::Instant::now());
         Err(Failure::new(Reason::NodeFull, text))
     }
 

@@ -11,6 +11,7 @@ mod reports;
 #[cfg(test)]
 mod tests;
 
+use parking_lot::{Mutex, MutexGuard};
 use reports::UNCALLED;
 
 use crate::config::Limits;
@@ -24,7 +25,7 @@ use openraft::{Instant as _, Raft, ServerState};
 use ordo_storage::TypeConfig;
 use ordo_wire::v1::{self, ClusterProblemKind as Kind};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// A node's memory and disk usage, and its own limits for them, in bytes.
@@ -271,7 +272,7 @@ impl ClusterResources {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records a new measurement of this node's memory and free disk space, and decides again whether ingest is

@@ -23,9 +23,9 @@ use ordo_storage::log::{Log, LogOptions};
 use ordo_storage::{StateStore, StoreUsage, disk_bytes, disk_free_bytes};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{Reason, ReclaimDiskResponse};
+use parking_lot::Mutex;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 const MIB: u64 = 1 << 20;
@@ -266,7 +266,7 @@ impl DiskSpace {
     pub(crate) fn set(&self, space: Space, is_quiet: bool, is_needed: bool) {
         // Hold the lock to the end, so that a compaction that begins meanwhile limits the new allowance and not the old
         // one.
-        let mut latest = lock(&self.latest);
+        let mut latest = self.latest.lock();
         *latest = Some((space, is_quiet));
         self.payloads.renew(space.allowance_beside_compaction(2));
         let mut entries = space.entry_allowance(is_needed);
@@ -281,7 +281,7 @@ impl DiskSpace {
     /// a segment to spare, so a follower that the quorum needs can still store acknowledgements.
     pub(crate) async fn compacting<T>(&self, compaction: impl Future<Output = T>) -> T {
         self.is_compacting.store(true, Ordering::Relaxed);
-        if let Some((space, _)) = *lock(&self.latest) {
+        if let Some((space, _)) = *self.latest.lock() {
             self.entries.limit(space.allowance_beside_compaction(0));
         }
         let result = compaction.await;
@@ -291,7 +291,7 @@ impl DiskSpace {
 
     /// The last measurement, and whether little was being written to the log.
     pub(crate) fn latest(&self) -> Option<(Space, bool)> {
-        *lock(&self.latest)
+        *self.latest.lock()
     }
 
     /// Takes `bytes` from the allowance for log entries. Returns false if they do not fit, in which case the follower
@@ -319,7 +319,7 @@ impl DiskSpace {
 
     fn hold_back(&self, what: &str) {
         self.held_back.store(true, Ordering::Relaxed);
-        if lock(&self.throttle).may_log() {
+        if self.throttle.lock().may_log() {
             tracing::warn!("{what} until its disk has more free space");
         }
     }
@@ -341,11 +341,7 @@ impl DiskSpace {
     /// Takes the receiver of the requests that [`Self::reclaim_now`] sends. Only the one task that serves them may call
     /// this, once.
     pub(crate) fn requests(&self) -> Requests {
-        let requests = lock(&self.unclaimed_requests).take();
+        let requests = self.unclaimed_requests.lock().take();
         requests.expect("a node has one task that reclaims space")
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,8 +7,9 @@
 //! second stream does its lookup only after that.
 
 use ordo_core::{InterfaceId, MessageId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 type Id = (InterfaceId, MessageId);
@@ -51,7 +52,7 @@ impl IdClaims {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashSet<Id>> {
-        self.claimed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claimed.lock()
     }
 }
 

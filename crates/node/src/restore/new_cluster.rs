@@ -22,10 +22,11 @@ use ordo_storage::{
     Disk, Entry, EntryPayload, FileDisk, LeaderId, LogId, MachineOptions, Member, Membership,
     disk_free_bytes,
 };
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;

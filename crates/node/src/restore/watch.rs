@@ -2,7 +2,8 @@
 
 use super::error::RestoreError;
 use ordo_backup::Progress;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// A handle for observing the progress of a restore, recovery or verification, and for canceling it. Clones share their
@@ -40,7 +41,7 @@ impl Watch {
     /// Returns the operation's current phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
-        let phase = self.phase.lock().unwrap_or_else(PoisonError::into_inner);
+        let phase = self.phase.lock();
         phase.clone()
     }
 
@@ -60,7 +61,7 @@ impl Watch {
 
     /// Publishes `phase` as the current phase, and fails if the operation has been canceled.
     pub(super) fn enter(&self, phase: Phase) -> Result<(), RestoreError> {
-        *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        *self.phase.lock() = phase;
         self.check()
     }
 

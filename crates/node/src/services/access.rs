@@ -24,7 +24,7 @@ use ordo_wire::token::Secret;
 use ordo_wire::v1::{self, Reason};
 use rand::RngExt as _;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use tonic::{Request, Response};
 
 /// The allowed lifetimes of a token, in milliseconds: from 1 s to 10 years of 366 days.
@@ -172,8 +172,7 @@ impl AccessControl {
         }
         let admin = self.admin(&request).await?;
         let rng = &self.reader.context.rng;
-        let secret =
-            Secret::from_random(rng.lock().unwrap_or_else(PoisonError::into_inner).random());
+        let secret = Secret::from_random(rng.lock().random());
         let now = self.now();
         let hash = secret.hash();
         let expires = WallTime(now.0.saturating_add(valid_for_ms));

@@ -1,9 +1,10 @@
 //! Tracks the clients that would be refused if TLS and authentication were required, so that the status can list them.
 
 use ordo_wire::v1;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -90,7 +91,7 @@ impl InsecureClients {
     }
 
     fn groups(&self) -> MutexGuard<'_, Groups> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -126,10 +127,7 @@ impl TrackedClient {
     /// if the group changes.
     pub(crate) fn saw_call(&self, identity: Option<&Arc<str>>) {
         let is_insecure = self.plaintext || identity.is_none();
-        let mut listed_as = self
-            .listed_as
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut listed_as = self.listed_as.lock();
         let before = listed_as.as_ref().map(|key| key.identity.as_ref());
         if before == is_insecure.then_some(identity) {
             return;
@@ -151,7 +149,7 @@ impl TrackedClient {
 
 impl Drop for TrackedClient {
     fn drop(&mut self) {
-        if let Ok(Some(key)) = self.listed_as.get_mut() {
+        if let Some(key) = self.listed_as.get_mut() {
             self.clients.groups().leave(key, Some(Instant::now()));
         }
     }

@@ -11,12 +11,13 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use ordo_tls::Session;
 use ordo_tls::resolver::Resolver;
+use parking_lot::Mutex;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -354,8 +355,8 @@ struct Calls {
 }
 
 impl Activity {
-    fn calls(&self) -> std::sync::MutexGuard<'_, Calls> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn calls(&self) -> parking_lot::MutexGuard<'_, Calls> {
+        self.0.lock()
     }
 
     /// Records the start of a call.

@@ -5,9 +5,10 @@ use crate::config::TlsConfig;
 use crate::metrics::ConnectionMetrics;
 use ordo_tls::{Cause, Connector, HandshakeError, Mode};
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
@@ -193,7 +194,7 @@ impl PeerDialer {
     }
 
     fn failures(&self) -> MutexGuard<'_, BTreeMap<u64, Failure>> {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         failures.retain(|_, failure| failure.at.elapsed() < REPORTED_FOR);
         failures
     }

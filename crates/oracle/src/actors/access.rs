@@ -4,7 +4,7 @@
 //! The actor uses raw gRPC, because the client library would hide unknown outcomes behind retries and would choose the
 //! node itself.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use ordo_client::proto::ingest_service_client::IngestServiceClient;
 use ordo_client::proto::watch_service_client::WatchServiceClient;
 use ordo_client::proto::{self, ingest_result};
 use ordo_client::{Reason, Refusal, Secret};
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
@@ -230,7 +231,7 @@ impl AccessActor {
     }
 
     fn history(&self) -> MutexGuard<'_, AccessHistory> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 }
 

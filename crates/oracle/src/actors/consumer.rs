@@ -2,13 +2,14 @@
 //! and reports late rejections for some.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ordo_client::{
     Admin, Answer, Cluster, ConfigError, Content as Delivered, Delivery, GrantState, Position,
     PrefixEvent, PrefixSubscription, SubscribeTo, Subscription, proto,
 };
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
@@ -180,9 +181,9 @@ pub async fn consume(
     Ok(())
 }
 
-fn lock(positions: &Positions) -> std::sync::MutexGuard<'_, BTreeMap<(Name, Name), Position>> {
+fn lock(positions: &Positions) -> parking_lot::MutexGuard<'_, BTreeMap<(Name, Name), Position>> {
     // Poisoning is harmless: every change is a single insert, so a panic can't leave the map inconsistent.
-    positions.lock().unwrap_or_else(PoisonError::into_inner)
+    positions.lock()
 }
 
 /// Creates the subscription handlers for one connection of a consumer, and holds the state that they share.

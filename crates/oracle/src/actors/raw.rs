@@ -1,11 +1,12 @@
 //! Raw gRPC access for the rogue actors: opens streams to the leader, without the safeguards of the client library.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ordo_client::{Connect, Refusal, Secret};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -132,10 +133,9 @@ impl Raw {
         })
     }
 
-    fn leader(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+    fn leader(&self) -> parking_lot::MutexGuard<'_, Option<String>> {
         // Poisoning is harmless: the value is replaced as a whole, so a panic can't leave it inconsistent.
-        let leader = self.shared.leader.lock();
-        leader.unwrap_or_else(PoisonError::into_inner)
+        self.shared.leader.lock()
     }
 }
 

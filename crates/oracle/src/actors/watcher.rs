@@ -1,10 +1,11 @@
 //! The watcher actor, which records the events of a watch, disconnects at random times, and resumes after the last
 //! event received.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ordo_client::{CallError, Cluster};
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
@@ -75,7 +76,7 @@ impl Bookmark {
 
     fn place(&self) -> MutexGuard<'_, Place> {
         // Poisoning is harmless: the value is replaced as a whole, so a panic can't leave it inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The events that the clients of a disaster drill record, and the journal that collects them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::loss::Loss;
@@ -123,6 +124,6 @@ impl Journal {
     }
 
     fn lock(&self) -> MutexGuard<'_, (Vec<Event>, Progress)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -6,7 +6,8 @@ use ordo_client::proto::{DestinationConfig, InterfaceConfig, StageConfig};
 use ordo_client::{
     Admin, CallError, Cluster, Consumer, Message, Outcome, Producer, SubscribeTo, Worker,
 };
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Retention period of records and payloads, in hours.
@@ -35,7 +36,7 @@ pub(super) async fn insist<T>(call: impl AsyncFn() -> Result<T, CallError>) -> T
 }
 
 fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
-    ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    ledger.lock()
 }
 
 fn order_in(payload: &[u8]) -> Order {

@@ -1,7 +1,7 @@
 //! Measures the latency of the log's disk writes, including a write that is still in progress.
 
-use crate::lock::lock;
-use std::sync::{Mutex, OnceLock};
+use parking_lot::Mutex;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -41,13 +41,13 @@ struct Times {
 
 impl Stopwatch {
     pub fn start(&self) {
-        lock(&self.times).current = Some(Instant::now());
+        self.times.lock().current = Some(Instant::now());
     }
 
     /// Stops timing a step of the writer. The duration is discarded unless `synced` is true, because a step without a
     /// sync says nothing about the disk.
     pub fn stop(&self, synced: bool) {
-        let mut times = lock(&self.times);
+        let mut times = self.times.lock();
         let Some(began) = times.current.take() else {
             return;
         };
@@ -65,7 +65,7 @@ impl Stopwatch {
     }
 
     pub fn read(&self) -> WriteLatency {
-        let times = lock(&self.times);
+        let times = self.times.lock();
         let age = |at: Option<Instant>| at.map(|at| at.elapsed());
         let current = age(times.current).unwrap_or_default();
         let slow_for = age(times.first_slow).or((current >= SLOW).then_some(current));

@@ -11,9 +11,10 @@ use super::reader::{ReadPlan, Region};
 use super::segment::Segment;
 use super::{Done, LogBounds, PurgePoint, RECORD_BYTES_MAX, Record, Vote};
 use crate::error::LogError;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// An operation for the log's writer, which executes operations in queue order.
 pub(crate) enum Op {
@@ -401,7 +402,7 @@ impl SharedLog {
     pub fn lock(&self) -> MutexGuard<'_, State> {
         // Poisoning is ignored. Only a failed invariant check can leave the state half updated, and that panic already
         // stops the node.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub fn set_notify(&self, notify: Box<dyn Fn() + Send + Sync>) {

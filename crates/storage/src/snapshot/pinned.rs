@@ -8,18 +8,18 @@ use super::SnapshotStore;
 use super::manifest::{MANIFEST, Manifest, SnapshotFile};
 use crate::driver::{Driver, lower_priority};
 use crate::error::StoreError;
-use crate::lock::lock;
 use crate::store::StateStore;
 use crate::store::directory::{list, remove_directory};
 use crate::store::meta;
 use crate::types::LogId;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread;
 
 /// The prefix of the directory names of pinned snapshots.
@@ -76,7 +76,7 @@ impl PinnedSnapshot {
         let mut data = vec![0; left.min(bytes_max)];
         match File::open(&path).and_then(|file| file.read_exact_at(&mut data, offset)) {
             Ok(()) => Ok(data.into()),
-            Err(_) if !lock(&self.pins.held).contains(&self.path) => Err(StoreError::Released),
+            Err(_) if !self.pins.held.lock().contains(&self.path) => Err(StoreError::Released),
             Err(error) => Err(StoreError::io("read", &path)(error)),
         }
     }
@@ -84,7 +84,7 @@ impl PinnedSnapshot {
 
 impl Drop for PinnedSnapshot {
     fn drop(&mut self) {
-        lock(&self.pins.held).remove(&self.path);
+        self.pins.held.lock().remove(&self.path);
         // Delete the files on another thread. Unlinking a large file is slow, and this may be a thread of the async
         // runtime.
         let path = self.path.clone();
@@ -119,7 +119,7 @@ impl StateStore {
     /// Their readers then fail. Does blocking I/O.
     #[must_use]
     pub fn release_pinned(&self) -> usize {
-        let held = std::mem::take(&mut *lock(&self.snapshots().pins.held));
+        let held = std::mem::take(&mut *self.snapshots().pins.held.lock());
         held.iter().for_each(|path| remove(path));
         held.len()
     }
@@ -141,7 +141,7 @@ impl SnapshotStore {
         };
         let path = pinned.path.clone();
         {
-            let _one_at_a_time = lock(&self.building);
+            let _one_at_a_time = self.building.lock();
             checkpoint(&path)?;
         }
         let names = list(&path)?;
@@ -169,12 +169,12 @@ impl SnapshotStore {
             bytes: encoded.len() as u64,
             crc32c: crc32c::crc32c(&encoded),
         });
-        lock(&self.pins.held).insert(path);
+        self.pins.held.lock().insert(path);
         Ok(pinned)
     }
 
     /// Returns the directories of the snapshots that [`StateStore::release_pinned`] would delete.
     pub(crate) fn pinned_paths(&self) -> Vec<PathBuf> {
-        lock(&self.pins.held).iter().cloned().collect()
+        self.pins.held.lock().iter().cloned().collect()
     }
 }

@@ -8,13 +8,12 @@ use super::cache::BodyCache;
 use super::warm::BodyLocation;
 use super::{StateStore, keys};
 use crate::error::StoreError;
-use crate::lock::lock;
 use bytes::Bytes;
 use ordo_core::{
     BodyId, Header, InterfaceId, Key, MessageId, PayloadRow, Row, Sequence, merge_headers,
 };
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::Mutex;
 use tokio::sync::Semaphore;
 
 /// The maximum size of a payload that is processed while the cache is locked. A larger payload is shared by reference
@@ -77,7 +76,7 @@ impl StateStore {
         read: impl FnOnce(&PayloadRow, Vec<Header>) -> T,
     ) -> Result<Option<T>, StoreError> {
         let large = {
-            let cache = lock(&self.inner.cache);
+            let cache = self.inner.cache.lock();
             match cache.get((interface, body), header_rows) {
                 Some((payload, headers)) if payload.payload.len() <= READ_WHILE_LOCKED => {
                     return Ok(Some(read(payload, headers)));
@@ -192,7 +191,7 @@ impl StateStore {
     /// Enables or disables the cache of new message bodies. The cache starts enabled, but only a leader needs it, to
     /// send bodies to clients.
     pub fn keep_bodies(&self, keeps: bool) {
-        lock(&self.inner.cache).switch(keeps);
+        self.inner.cache.lock().switch(keeps);
     }
 
     /// Returns the cache of recent message bodies.

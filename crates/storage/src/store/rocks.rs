@@ -11,8 +11,8 @@ pub(crate) mod open;
 use super::directory::{remove_file, rename};
 use super::engine::{Batch, CompactionPause, Cursor, Engine, RangeEstimate, ReadJob, Sizes};
 use crate::error::StoreError;
-use crate::lock::lock;
 use open::{Open, delay_exit};
+use parking_lot::Mutex;
 use rocksdb::statistics::{StatsLevel, Ticker};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, CStrLike, Cache, DB, DBCompressionType, DBRawIterator,
@@ -21,9 +21,9 @@ use rocksdb::{
 };
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -175,7 +175,7 @@ impl RocksEngine {
         options.set_disable_auto_compactions(paused);
         let db = DB::open(&options, directory).map_err(|error| not_opened(directory, &error))?;
         let engine = Self::new(shared, db, directory);
-        *lock(&engine.paused) = paused;
+        *engine.paused.lock() = paused;
         Ok(engine)
     }
 

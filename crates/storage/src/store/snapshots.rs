@@ -7,13 +7,12 @@
 use super::write_buffer::WriteBuffer;
 use super::{StateStore, meta};
 use crate::error::StoreError;
-use crate::lock::lock;
 use crate::snapshot::manifest::SnapshotFile;
 use crate::snapshot::{Sending, SnapshotStore};
 use crate::types::{Snapshot, SnapshotDirectory, SnapshotMeta};
 use ordo_core::State;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// A snapshot that has been verified and made this node's newest, and is ready to replace the store.
 pub(crate) struct Adopted {
@@ -77,7 +76,7 @@ impl StateStore {
 
     pub(super) fn checkpoint(&self) -> Result<Snapshot, StoreError> {
         let (snapshot, covered) = self.snapshots().build(|directory| {
-            let saved = lock(&self.inner.saved).index();
+            let saved = self.inner.saved.lock().index();
             // Avoid `self.read`, whose lock would block the installation of a snapshot for as long as the flush takes.
             self.checked(|| self.engine().checkpoint(directory))?;
             Ok(saved)
@@ -128,20 +127,13 @@ impl StateStore {
                 Ok((applied, self.load_from(engine)?))
             })?;
             engine.take_over();
-            let old = std::mem::replace(
-                &mut *self
-                    .inner
-                    .engine
-                    .write()
-                    .unwrap_or_else(PoisonError::into_inner),
-                engine,
-            );
+            let old = std::mem::replace(&mut *self.inner.engine.write(), engine);
             old.retire();
-            lock(&self.inner.cache).clear();
+            self.inner.cache.lock().clear();
             self.flushed_through(applied.index());
             self.changed_at(applied.index());
-            *lock(&self.inner.saved) = applied.clone();
-            *lock(&self.inner.applied) = applied;
+            *self.inner.saved.lock() = applied.clone();
+            *self.inner.applied.lock() = applied;
             Ok((state, ReplacedStore { _engine: old }))
         })
     }

@@ -5,10 +5,10 @@
 
 use super::engine::{Batch, Cursor, Engine, ReadJob, Sizes};
 use crate::error::StoreError;
-use crate::lock::lock;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -17,16 +17,16 @@ pub(super) struct TestEngine(Mutex<Rows>);
 
 impl Engine for TestEngine {
     fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
-        fill(&mut RowsBatch(&mut lock(&self.0)));
+        fill(&mut RowsBatch(&mut self.0.lock()));
         Ok(())
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(lock(&self.0).get(key).cloned())
+        Ok(self.0.lock().get(key).cloned())
     }
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
-        let rows: Vec<_> = lock(&self.0).clone().into_iter().collect();
+        let rows: Vec<_> = self.0.lock().clone().into_iter().collect();
         let at = rows.len();
         Box::new(RowsCursor { rows, at })
     }

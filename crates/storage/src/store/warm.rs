@@ -6,7 +6,6 @@
 use super::StateStore;
 use super::cache::BodyCache;
 use crate::driver::Driver;
-use crate::lock::lock;
 use ordo_core::{BodyId, InterfaceId, Key};
 use std::time::{Duration, Instant};
 
@@ -32,7 +31,7 @@ impl StateStore {
         if self.driver() == Driver::Tasks {
             return None;
         }
-        let wanted = missing(&lock(self.cache()), wanted);
+        let wanted = missing(&self.cache().lock(), wanted);
         if wanted.is_empty() {
             return None;
         }

@@ -8,7 +8,6 @@ use super::engine::Batch;
 use super::meta::{self, Applied};
 use super::{StateStore, codec};
 use crate::error::StoreError;
-use crate::lock::lock;
 use ordo_core::{Mutation, State};
 
 /// The number of rows that a save writes per acquisition of the write buffer's lock.
@@ -33,16 +32,16 @@ impl StateStore {
         for some in mutations.chunks_mut(CACHED_AT_ONCE) {
             // Release the lock between chunks, because streams read bodies constantly and must not wait for a whole
             // batch.
-            lock(&self.inner.cache).follow(some);
+            self.inner.cache.lock().follow(some);
         }
         mutations.clear();
-        *lock(&self.inner.applied) = applied;
+        *self.inner.applied.lock() = applied;
         Ok(percent)
     }
 
     /// Returns true if no entry has been applied since the in-memory state was last [saved](Self::save) to the store.
     pub(crate) fn is_saved(&self) -> bool {
-        self.applied().last_log_id == lock(&self.inner.saved).last_log_id
+        self.applied().last_log_id == self.inner.saved.lock().last_log_id
     }
 
     /// Writes some of the changes that the next [`save`](Self::save) would write, to shorten that save. `left` is the
@@ -59,7 +58,7 @@ impl StateStore {
     /// write buffer then holds a consistent state at the applied index, and a flush of that state is started.
     pub(crate) fn save(&self, state: &mut State) -> Result<(), StoreError> {
         let applied = self.applied();
-        let mut saved = lock(&self.inner.saved);
+        let mut saved = self.inner.saved.lock();
         let meta = meta::rows(&saved, &applied, state.level());
         self.checked(|| {
             let engine = self.engine();
@@ -84,7 +83,7 @@ impl StateStore {
     /// # Errors
     /// If an I/O operation fails.
     pub fn flush(&self) -> Result<(), StoreError> {
-        let index = lock(&self.inner.saved).index();
+        let index = self.inner.saved.lock().index();
         self.checked(|| self.engine().flush())?;
         self.flushed_through(index);
         Ok(())

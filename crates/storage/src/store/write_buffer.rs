@@ -12,10 +12,10 @@ use super::row_table::{Found, RowTable};
 use super::space::Estimated;
 use crate::driver::Driver;
 use crate::error::StoreError;
-use crate::lock::lock;
+use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard};
 use std::ops::{Bound, DerefMut};
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
 /// The number of in-memory tables awaiting a flush at which ingest is refused. Other writes continue, and use more
@@ -88,7 +88,7 @@ impl WriteBuffer {
         let Ok(writer) = writer else {
             return self.shared.write_full_tables();
         };
-        let mut writers = lock(&self.writers);
+        let mut writers = self.writers.lock();
         writers.retain(|writer| !writer.is_finished());
         writers.push(writer);
         drop(writers);
@@ -99,7 +99,7 @@ impl WriteBuffer {
 impl Drop for WriteBuffer {
     /// Waits for the flush threads and cancels compactions, so that the engine's directory can be reopened afterwards.
     fn drop(&mut self) {
-        for writer in lock(&self.writers).drain(..) {
+        for writer in self.writers.lock().drain(..) {
             // A panic in a flush thread is equivalent to a crash: the unflushed changes are replayed from the log.
             let _ = writer.join();
         }
@@ -109,12 +109,12 @@ impl Drop for WriteBuffer {
 
 impl Shared {
     fn tables(&self) -> RwLockReadGuard<'_, Vec<Table>> {
-        self.tables.read().unwrap_or_else(PoisonError::into_inner)
+        self.tables.read()
     }
 
     /// Freezes the current table and starts a new one, unless the current table is empty.
     fn end_table(&self) {
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = self.tables.write();
         if tables.last().is_some_and(|last| !read(last).is_empty()) {
             tables.push(Table::default());
         }
@@ -123,10 +123,10 @@ impl Shared {
     /// Blocks until the flush threads have reduced the number of frozen tables to fewer than [`TABLES_MAX`].
     fn wait_for_capacity(&self) -> Result<(), StoreError> {
         let (lock_of, wrote) = &self.wrote;
-        let mut seen = lock(lock_of);
+        let mut seen = lock_of.lock();
         while self.tables().len() > TABLES_MAX {
             self.check()?;
-            seen = wrote.wait(seen).unwrap_or_else(PoisonError::into_inner);
+            wrote.wait(&mut seen);
         }
         Ok(())
     }
@@ -134,7 +134,7 @@ impl Shared {
     /// Flushes all frozen tables to the engine, oldest first.
     fn write_full_tables(&self) -> Result<(), StoreError> {
         loop {
-            let _writing = lock(&self.writing);
+            let _writing = self.writing.lock();
             self.check()?;
             let oldest = match self.tables().as_slice() {
                 [oldest, _, ..] => Arc::clone(oldest),
@@ -146,16 +146,11 @@ impl Shared {
             match &written {
                 // Drop the table only after the write has succeeded, because until then readers can get the rows only
                 // from the table.
-                Ok(()) => drop(
-                    self.tables
-                        .write()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .remove(0),
-                ),
+                Ok(()) => drop(self.tables.write().remove(0)),
                 Err(error) => drop(self.failure.set(error.clone())),
             }
             let (lock_of, wrote) = &self.wrote;
-            drop(lock(lock_of));
+            drop(lock_of.lock());
             wrote.notify_all();
             written?;
         }
@@ -170,7 +165,7 @@ impl Shared {
 }
 
 fn read(table: &Table) -> RwLockReadGuard<'_, RowTable> {
-    table.read().unwrap_or_else(PoisonError::into_inner)
+    table.read()
 }
 
 impl WriteBuffer {
@@ -181,7 +176,7 @@ impl WriteBuffer {
         self.shared.engine.is_buffered(fill);
         let tables = self.shared.tables();
         let last = tables.last().expect("there is always a table");
-        let mut table = last.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = last.write();
         fill(&mut *table);
         Ok(table.bytes() * 100 / self.table_bytes_max)
     }
@@ -274,11 +269,11 @@ impl WriteBuffer {
     }
 
     pub(super) fn estimated(&self) -> Option<Estimated> {
-        *lock(&self.estimated)
+        *self.estimated.lock()
     }
 
     pub(super) fn set_estimated(&self, estimated: Estimated) {
-        *lock(&self.estimated) = Some(estimated);
+        *self.estimated.lock() = Some(estimated);
     }
 
     /// Returns a shared handle to the engine, for work that may outlive this buffer.

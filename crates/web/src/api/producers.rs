@@ -1,10 +1,10 @@
 //! A pool of producers, each with an ingest stream to the cluster. Requests with the same token share a producer, so
 //! that sending a message does not need a new connection.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ordo_client::{OnRefusal, Producer, Secret};
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -59,7 +59,7 @@ impl Producers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -21,8 +21,8 @@ mod resend;
 mod stages;
 mod subject;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
@@ -38,6 +38,7 @@ use ordo_model::dead_letters::Action::{Discard, Redrive};
 use ordo_model::holds::HoldAction;
 use ordo_model::instance;
 use ordo_wire::limits::{HOLD_REASON_BYTES_MAX, REASON_BYTES_MAX};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::watch;
@@ -47,7 +48,7 @@ use self::subject::Target;
 use super::{diff, expired, redirect, require};
 use crate::app::App;
 use crate::console::{Failure, Page, counted, link, parse_query, respond};
-use crate::session::{Posted, Visitor, lock};
+use crate::session::{Posted, Visitor};
 
 /// How long the review page waits for an action to finish before showing the progress instead.
 const RESULT_WAIT: Duration = Duration::from_secs(3);
@@ -183,13 +184,13 @@ impl Action {
     }
 
     fn is_started(&self) -> bool {
-        lock(&self.run).is_none()
+        self.run.lock().is_none()
     }
 
     /// Starts the action, unless it has already started. The action runs in a separate task, and so continues if the
     /// HTTP request is dropped.
     fn start(self: &Arc<Self>, admin: Admin, reason: &str) {
-        if let Some(run) = lock(&self.run).take() {
+        if let Some(run) = self.run.lock().take() {
             // Pin the calls to the previewed instance of the interface. An action that may span interfaces pins each
             // instance itself.
             let admin = match self.preview.interface.as_str() {

@@ -9,12 +9,13 @@
 //! only if the provider dropped the scope.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_client::Secret;
 use ordo_server::config::Problem;
 use ordo_server::oidc::{Metadata, ProviderClient};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use url::{Url, form_urlencoded};
 
 use super::Tokens;
 use crate::config::OidcConfig;
-use crate::session::{digest, lock, random_id};
+use crate::session::{digest, random_id};
 
 /// Time within which a user must complete a login at the identity provider.
 const PENDING_FOR: Duration = Duration::from_secs(10 * 60);
@@ -149,7 +150,7 @@ impl Provider {
         if asks_consent {
             url.query_pairs_mut().append_pair("prompt", "consent");
         }
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         while pending.len() >= PENDING_MAX || pending.front().is_some_and(Pending::has_expired) {
             pending.pop_front();
         }
@@ -168,7 +169,7 @@ impl Provider {
     /// expired, or was started by another browser.
     pub(super) fn take(&self, browser: &str, state: &str) -> Option<Pending> {
         let key = key(browser, state);
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         let at = pending.iter().rposition(|login| login.key == key)?;
         pending.remove(at).filter(|login| !login.has_expired())
     }
@@ -296,12 +297,12 @@ impl Provider {
     }
 
     async fn metadata(&self) -> Result<Arc<Metadata>, String> {
-        let cached = lock(&self.metadata).clone();
+        let cached = self.metadata.lock().clone();
         if let Some((metadata, _)) = cached.filter(|(_, at)| at.elapsed() < METADATA_FOR) {
             return Ok(metadata);
         }
         let metadata = Arc::new(self.client.discover().await?);
-        *lock(&self.metadata) = Some((Arc::clone(&metadata), Instant::now()));
+        *self.metadata.lock() = Some((Arc::clone(&metadata), Instant::now()));
         Ok(metadata)
     }
 }

@@ -1,12 +1,13 @@
 //! The table of console sessions, keyed by id, with limits on their number and lifetime.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Session, digest, lock, random_id};
+use super::{Session, digest, random_id};
 
 /// Maximum lifetime of a logged-in session, regardless of activity.
 const LIFETIME_MAX: Duration = Duration::from_secs(12 * 3_600);
@@ -49,7 +50,7 @@ impl Sessions {
     pub(crate) fn insert(&self, session: Arc<Session>) -> String {
         let id = random_id();
         let now = Instant::now();
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         let own_max = if session.is_logged_in() {
             PER_IDENTITY_MAX
         } else {
@@ -69,7 +70,7 @@ impl Sessions {
     /// Returns the session with this id unless it has expired, and resets the session's idle timer. An automatic page
     /// refresh (`is_refresh`) does not reset the timer of a logged-in session.
     pub(crate) fn find(&self, id: &str, is_refresh: bool) -> Option<Arc<Session>> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table.swept_at.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {
             table.swept_at = Some(Instant::now());
             table.entries.retain(|_, entry| self.is_alive(entry));
@@ -83,7 +84,7 @@ impl Sessions {
     }
 
     pub(crate) fn remove(&self, id: &str) {
-        lock(&self.table).entries.remove(&digest(id));
+        self.table.lock().entries.remove(&digest(id));
     }
 
     fn is_alive(&self, entry: &Entry) -> bool {
@@ -139,7 +140,7 @@ mod tests {
             assert_eq!(sessions.find(&watched, true).is_some(), half_hours < 2);
             assert_eq!(sessions.find(&used, false).is_some(), half_hours < 24);
         }
-        assert!(lock(&sessions.table).entries.is_empty());
+        assert!(sessions.table.lock().entries.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -156,7 +157,7 @@ mod tests {
         }
         assert!(sessions.find(&other, false).is_some());
         assert!(sessions.find(&first, false).is_none());
-        let count = lock(&sessions.table).entries.len();
+        let count = sessions.table.lock().entries.len();
         assert_eq!(count, 1 + PER_IDENTITY_MAX + ANONYMOUS_MAX);
     }
 }

@@ -13,8 +13,8 @@ use ordo_client::{Admin, CallError, Cluster, Reason};
 use ordo_wire::access::role_of;
 use tonic::Code;
 
+use super::Session;
 use super::cookies::{NewCookie, Purpose};
-use super::{Session, lock};
 use crate::app::App;
 use crate::login::{self, page};
 
@@ -105,7 +105,7 @@ impl Visitor {
     }
 
     fn new(app: &App, session: Arc<Session>, cluster: Cluster) -> Self {
-        let caller = Arc::clone(&lock(&session.caller));
+        let caller = Arc::clone(&session.caller.lock());
         Self {
             session,
             cluster,
@@ -161,7 +161,7 @@ async fn resume(app: &App, session: Arc<Session>) -> Option<Visitor> {
         // If the nodes do not enforce roles, they do not refuse an invalid token, but report an empty identity. A
         // changed identity therefore ends the session.
         Ok(caller) if caller.identity != session.identity => return None,
-        Ok(caller) => *lock(&session.caller) = Arc::new(caller),
+        Ok(caller) => *session.caller.lock() = Arc::new(caller),
         Err(error) if is_refused(&error) => return None,
         // Keep the session during an outage. The page's own calls will fail too, and the page will explain the outage.
         Err(_) => {}

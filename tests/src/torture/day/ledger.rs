@@ -6,8 +6,9 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use ordo_client::proto::MessageEventKind;
 use ordo_client::{Admin, MessageSelector};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The segment that the stage `enrich` adds.
 pub const ENRICHMENT: &str = "NTE|1||enriched\r";
@@ -61,7 +62,7 @@ pub struct Ledger(Arc<Mutex<Entries>>);
 
 impl Ledger {
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records an order, and returns its message.

@@ -6,8 +6,9 @@
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 
 /// The guard process's shell script, which reads lines `+ GROUP` (register) and `- GROUP` (unregister), and kills all
@@ -30,7 +31,7 @@ pub struct Guard(Mutex<Option<Child>>);
 impl Guard {
     fn tell(&self, change: char, group: Pid) -> io::Result<()> {
         let line = format!("{change} {}\n", group.as_raw_nonzero());
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.0.lock();
         if !slot
             .as_mut()
             .is_some_and(|guard| matches!(guard.try_wait(), Ok(None)))

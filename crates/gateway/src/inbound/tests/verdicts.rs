@@ -37,7 +37,7 @@ impl Sink for ScriptedCluster {
             _ => StageVerdict::NotRejected,
         };
         let stored = (message.message_id.unwrap(), control_id);
-        self.stored.lock().unwrap().push(stored);
+        self.stored.lock().push(stored);
         Ok(std::future::ready(Ok(Stored {
             sequence: self.sequences.fetch_add(1, Ordering::Relaxed) + 1,
             duplicate: verdict != StageVerdict::NotRejected,
@@ -55,7 +55,7 @@ impl Outcomes for ScriptedCluster {
         limit: Duration,
     ) -> BoxFuture<'a, Result<Vec<StageOutcome>, CallError>> {
         let outcomes = messages.iter().map(|(id, sequence)| {
-            let (stored_id, control_id) = &self.stored.lock().unwrap()[*sequence as usize - 1];
+            let (stored_id, control_id) = &self.stored.lock()[*sequence as usize - 1];
             assert_eq!(id, stored_id);
             let kind = match control_id.as_str() {
                 "invalid" => Kind::Rejected,

@@ -3,8 +3,8 @@
 
 use super::{InterfaceView, Transient};
 use ordo_wire::v1::Reason;
+use parking_lot::MutexGuard;
 use std::sync::atomic::Ordering;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -99,7 +99,7 @@ impl InterfaceView {
     }
 
     fn refusals(&self) -> MutexGuard<'_, RefusalRecords> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refusals.lock()
     }
 
     fn continues(&self, refusals: &Refusals) -> bool {

@@ -20,7 +20,7 @@ use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, Reason};
 use rand::RngExt;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// The metric label for a report that completes its stage.
@@ -212,10 +212,7 @@ fn command_of(
     config: &InterfaceConfig,
     report: &mut v1::WorkReport,
 ) -> Result<Report, Failure> {
-    let jitter = || {
-        let rng = context.rng.lock();
-        rng.unwrap_or_else(PoisonError::into_inner).random()
-    };
+    let jitter = || context.rng.lock().random();
     report_of((view.id, &view.name), config, report, jitter)
 }
 

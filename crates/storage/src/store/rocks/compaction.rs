@@ -6,7 +6,6 @@
 //! their output.
 
 use super::RocksEngine;
-use crate::lock::lock;
 use crate::store::directory::disk_free_bytes;
 use crate::store::engine::CompactionPause;
 use rocksdb::{
@@ -60,7 +59,7 @@ impl RocksEngine {
         // enough space.
         let lacks_space = !fits(self.number(properties::TOTAL_SST_FILES_SIZE))
             && !fits(self.largest_compaction());
-        let mut paused = lock(&self.paused);
+        let mut paused = self.paused.lock();
         let pause = lacks_space || self.pause.is_shared();
         if std::mem::replace(&mut *paused, pause) == pause {
             return;

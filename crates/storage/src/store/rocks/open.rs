@@ -1,7 +1,7 @@
 //! Counts the open RocksDB databases, and delays process exit until other threads have closed them all.
 
-use crate::lock::lock;
-use std::sync::{Condvar, Mutex, Once, OnceLock, PoisonError};
+use parking_lot::{Condvar, Mutex};
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 /// The timeout at process exit for closing all stores. Threads that are scanning or sending the state need time to
@@ -17,14 +17,14 @@ pub(super) struct Open;
 
 impl Open {
     pub(super) fn new() -> Self {
-        *lock(&OPEN.0) += 1;
+        *OPEN.0.lock() += 1;
         Self
     }
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        *lock(&OPEN.0) -= 1;
+        *OPEN.0.lock() -= 1;
         OPEN.1.notify_all();
     }
 }
@@ -32,9 +32,8 @@ impl Drop for Open {
 /// Waits up to `within` for this process to close all stores. Returns false on timeout.
 #[must_use]
 pub fn wait_until_closed(within: Duration) -> bool {
-    let open = lock(&OPEN.0);
-    let waited = OPEN.1.wait_timeout_while(open, within, |open| *open > 0);
-    let (open, _) = waited.unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN.0.lock();
+    OPEN.1.wait_while_for(&mut open, |open| *open > 0, within);
     *open == 0
 }
 

@@ -41,7 +41,7 @@ fn tables(state: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn a_checkpoint_does_not_wait_for_merges() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
     let engine = unmerged(&shared, &directory.path().join("state"), LEVEL_ZERO_BEHIND);
@@ -58,7 +58,7 @@ fn a_checkpoint_does_not_wait_for_merges() {
 #[test]
 fn the_filter_of_a_file_with_many_small_rows_is_not_read_for_every_key() {
     const ROWS: u32 = 2_000_000;
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
     let engine = RocksEngine::create(&shared, &directory.path().join("state")).unwrap();
@@ -81,7 +81,7 @@ fn the_filter_of_a_file_with_many_small_rows_is_not_read_for_every_key() {
 
 #[test]
 fn what_merges_write_is_counted_apart() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
     let engine = unmerged(&shared, &directory.path().join("state"), LEVEL_ZERO_BEHIND);
@@ -101,7 +101,7 @@ fn what_merges_write_is_counted_apart() {
 
 #[test]
 fn no_compaction_starts_that_the_disk_has_no_space_for_or_during_a_pause() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let shared = RocksShared::new(u64::MAX);
@@ -128,7 +128,7 @@ fn no_compaction_starts_that_the_disk_has_no_space_for_or_during_a_pause() {
 
 #[test]
 fn a_file_that_is_being_written_has_no_space_allocated_in_advance() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let engine = RocksEngine::create(&RocksShared::new(0), &state).unwrap();
@@ -150,7 +150,7 @@ fn estimated_and_left(engine: &RocksEngine) -> (u64, u64) {
 
 #[test]
 fn the_estimate_says_what_a_compaction_leaves() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     const TOTAL: u64 = 48 << 20;
     // Interfaces, bytes of a payload, how many of them are random, and the quarters of each interface to delete.
     let cases = [
@@ -202,7 +202,7 @@ fn the_estimate_says_what_a_compaction_leaves() {
 #[test]
 fn an_estimate_reads_a_sample_and_holds_until_much_is_deleted() {
     const ROWS: u64 = 32 << 10;
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let engine = RocksEngine::create(&RocksShared::new(0), &directory.path().join("state"));
     let engine = Arc::new(engine.unwrap());
@@ -237,7 +237,7 @@ fn an_estimate_reads_a_sample_and_holds_until_much_is_deleted() {
 
 #[test]
 fn a_write_waits_for_merges_and_goes_on_with_them() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
     let engine = unmerged(&shared, &directory.path().join("state"), LEVEL_ZERO_MAX);
@@ -255,7 +255,7 @@ fn a_write_waits_for_merges_and_goes_on_with_them() {
 
 #[test]
 fn nothing_is_left_of_a_table_that_could_not_be_written() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let shared = RocksShared::new(0);
@@ -271,7 +271,7 @@ fn nothing_is_left_of_a_table_that_could_not_be_written() {
 
 #[test]
 fn a_table_file_that_still_has_its_first_name_is_not_written_over() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let shared = RocksShared::new(0);
@@ -287,7 +287,7 @@ fn a_table_file_that_still_has_its_first_name_is_not_written_over() {
 
 #[test]
 fn a_table_that_was_not_taken_is_kept_for_the_next_start_and_removed_there() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let shared = RocksShared::new(0);
@@ -307,7 +307,7 @@ fn a_table_that_was_not_taken_is_kept_for_the_next_start_and_removed_there() {
 
 #[test]
 fn a_store_that_lacks_any_of_its_tables_is_not_opened() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let shared = RocksShared::new(0);
@@ -333,7 +333,7 @@ fn a_store_that_lacks_any_of_its_tables_is_not_opened() {
 
 #[test]
 fn a_range_is_deleted_in_what_came_before_and_nowhere_else() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
     let engine = RocksEngine::create(&shared, &directory.path().join("state")).unwrap();
@@ -364,7 +364,7 @@ fn a_range_is_deleted_in_what_came_before_and_nowhere_else() {
 
 #[test]
 fn a_process_waits_for_whoever_still_reads_its_state() {
-    let _alone = lock(&ALONE);
+    let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     assert!(wait_until_closed(Duration::ZERO), "nothing was opened yet");
     let shared = RocksShared::new(0);

@@ -215,7 +215,7 @@ struct SlowEngine {
 
 impl Engine for SlowEngine {
     fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
-        let turn = lock(&self.turns).recv_timeout(PATIENCE);
+        let turn = self.turns.lock().recv_timeout(PATIENCE);
         turn.map_err(|error| StoreError::Engine {
             directory: "slow".to_owned(),
             action: "write",

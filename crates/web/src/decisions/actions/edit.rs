@@ -1,12 +1,13 @@
 //! The console action that edits a message: reading the contents, the editor page, and the preview with a diff.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use ordo_client::Bytes;
 use ordo_client::proto::{MessageEdit, ReadMessageRequest, RepairKind, Role};
 use ordo_model::resend::{Repair, newest_version};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -17,7 +18,7 @@ use crate::console::{Failure, Page, link, parse_query, respond};
 use crate::decisions::content::items_of;
 use crate::decisions::editable::{self, Editable};
 use crate::decisions::{diff, expired, masked, redirect, require};
-use crate::session::{Posted, Visitor, lock};
+use crate::session::{Posted, Visitor};
 
 /// A message that is being edited. The draft is stored in the session, so that the edit is conditional on the turn at
 /// which the contents were read.
@@ -64,7 +65,7 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     if let Some(id) = parse_query::<Query>(uri)?.draft {
         let draft = kept(visitor, &id)?;
-        let texts = lock(&draft.edited);
+        let texts = draft.edited.lock();
         return Ok(page(
             &draft.subject,
             Some((&id, &draft.payload, &texts)),
@@ -142,7 +143,7 @@ pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> R
     let editor = editor_link(&texts.draft);
     let is_empty = edit.payload.is_empty();
     let action = action(&visitor, draft.subject.clone(), edit, &texts).await;
-    *lock(&draft.edited) = texts;
+    *draft.edited.lock() = texts;
     let address = action.map(|mut action| {
         let preview = &mut action.preview;
         if is_empty {

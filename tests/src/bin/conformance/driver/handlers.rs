@@ -8,12 +8,13 @@ use ordo_client::{
     Answer, Assignment, Cluster, ConsumeError, Consumer, Content, Delivery, Header, Outcome,
     Position, PositionStore, PrefixEvent, SubscribeTo, Subscription, Uuid, proto,
 };
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use serde::Serialize;
 use std::collections::HashMap;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
@@ -279,7 +280,7 @@ impl Handlers {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 
