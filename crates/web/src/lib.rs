@@ -8,7 +8,6 @@ mod app;
 mod body;
 pub mod config;
 mod console;
-mod decisions;
 mod error;
 mod guard;
 mod health;

@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::login::Provider;
 use crate::session::cookies;
-use crate::{api, console, decisions, guard, health, login};
+use crate::{api, console, guard, health, login};
 
 /// Maximum number of concurrent connections. Further connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 512;
@@ -112,7 +112,6 @@ pub(crate) fn router(app: &App) -> Router {
     let guarded = api::routes()
         .merge(login::routes())
         .merge(console::routes())
-        .merge(decisions::routes())
         .layer(from_fn(cookies::send_new))
         .layer(from_fn_with_state(app.clone(), guard::guard));
     // The health routes bypass the guard, because probes send arbitrary `Host` headers. The order of the merge matters:

@@ -1,57 +1,25 @@
-//! The console's pages about messages, dead letters and holds, and all actions by which the console changes the
-//! cluster.
+//! Helpers that the pages about messages, dead letters and holds share with the actions.
 
-mod actions;
-mod browse;
-mod content;
-mod dead_letters;
-mod diff;
-mod download;
-mod editable;
-mod holds;
-mod message;
-mod repairs;
-mod revealed;
-mod search;
-mod selection;
-mod timeline;
-
-use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
 use ordo_client::proto::{DeadLetter, Role};
 use ordo_client::{Admin, CallError};
 
-use crate::app::App;
 use crate::console::{Failure, link};
 use crate::session::Visitor;
 
 /// Maximum number of exact reason texts that are listed under each group of dead letters or holds. The page of dead
 /// letters lifts this limit when it shows only one group.
-const EXACT_REASONS_MAX: usize = 5;
-
-pub(crate) fn routes() -> Router<App> {
-    Router::new()
-        .route("/search", get(search::show).post(search::start))
-        .route("/message", get(message::show).post(message::reveal))
-        .route("/message/download", post(download::send))
-        .route("/dead-letters", get(dead_letters::show))
-        .route("/dead-letters.csv", get(dead_letters::export))
-        .route("/holds", get(holds::show))
-        .route("/repairs", get(repairs::show))
-        .merge(actions::routes())
-        .merge(browse::routes())
-}
+pub(super) const EXACT_REASONS_MAX: usize = 5;
 
 /// Returns an admin client whose responses omit message contents, so that ordinary reads write no audit row.
-fn masked(visitor: &Visitor) -> Admin {
+pub(super) fn masked(visitor: &Visitor) -> Admin {
     visitor.admin().without_contents()
 }
 
 /// Fails with 403 unless the user has `role` on `interface`. This check only gives an early error; the nodes enforce
 /// the roles.
-fn require(visitor: &Visitor, role: Role, interface: &str) -> Result<(), Failure> {
+pub(super) fn require(visitor: &Visitor, role: Role, interface: &str) -> Result<(), Failure> {
     if visitor.may(role, interface) {
         return Ok(());
     }
@@ -61,7 +29,7 @@ fn require(visitor: &Visitor, role: Role, interface: &str) -> Result<(), Failure
 }
 
 /// Redirects to `address`, or renders the error page if `address` is an error.
-fn redirect(visitor: &Visitor, address: Result<String, Failure>) -> Response {
+pub(super) fn redirect(visitor: &Visitor, address: Result<String, Failure>) -> Response {
     match address {
         Ok(address) => Redirect::to(&address).into_response(),
         Err(failure) => failure.into_page().render(visitor),
@@ -70,14 +38,14 @@ fn redirect(visitor: &Visitor, address: Result<String, Failure>) -> Response {
 
 /// Builds the 410 error for a URL whose id refers to a value that the session does not hold. `what` names the value,
 /// such as "search".
-fn expired(what: &str) -> Failure {
+pub(super) fn expired(what: &str) -> Failure {
     let text = format!(
         "This {what} belongs to another session, or has been replaced by newer ones. Start it again."
     );
     Failure::new(StatusCode::GONE, text)
 }
 
-fn message_link(interface: &str, sequence: u64) -> String {
+pub(super) fn message_link(interface: &str, sequence: u64) -> String {
     let sequence = sequence.to_string();
     link(
         "/message",
@@ -87,7 +55,7 @@ fn message_link(interface: &str, sequence: u64) -> String {
 
 /// Returns the dead letters of one sequence: one if the message failed in a stage, or one for each destination that
 /// refused the message.
-async fn dead_letters_of(
+pub(super) async fn dead_letters_of(
     admin: &Admin,
     interface: &str,
     sequence: u64,

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use super::{
     Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, operator_holds, resend,
 };
+use crate::console::repairs::Scope;
 use crate::console::{Failure, parse_query};
-use crate::decisions::repairs::Scope;
-use crate::decisions::{masked, require};
+use crate::console::{masked, require};
 use crate::places;
 use crate::session::Visitor;
 

@@ -11,10 +11,10 @@ use ordo_model::resend::{Repair, RepairPlan, Selected, Step, has_checked_repairs
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use crate::console::browse::{Query, filter_of};
+use crate::console::selection::Selection;
 use crate::console::{Failure, number, parse_query};
-use crate::decisions::browse::{Query, filter_of};
-use crate::decisions::selection::Selection;
-use crate::decisions::{masked, message_link, require};
+use crate::console::{masked, message_link, require};
 use crate::places;
 use crate::session::Visitor;
 

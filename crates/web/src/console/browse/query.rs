@@ -15,13 +15,13 @@ const MINUTE_MS: u64 = 60_000;
 /// The query parameters of the message browser's URL.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-pub(in crate::decisions) struct Query {
+pub(in crate::console) struct Query {
     pub(super) interface: String,
     pub(super) prefix: String,
     pub(super) from: String,
     pub(super) before: String,
     pub(super) outcome: String,
-    pub(in crate::decisions) destination: String,
+    pub(in crate::console) destination: String,
     /// The id under which the session stores the [`Contents`] filters; empty if there are none.
     pub(super) id: String,
     pub(super) cursor: String,
@@ -101,7 +101,7 @@ impl Contents {
 }
 
 impl Query {
-    pub(in crate::decisions) fn link(&self, path: &str) -> String {
+    pub(in crate::console) fn link(&self, path: &str) -> String {
         let parameters = [
             ("interface", &self.interface),
             ("prefix", &self.prefix),

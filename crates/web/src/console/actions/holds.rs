@@ -10,9 +10,9 @@ use ordo_model::holds::{HoldAction, HoldOutcome, HoldPlan};
 use ordo_model::resume::PlanError;
 
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use crate::console::EXACT_REASONS_MAX;
+use crate::console::holds::Query;
 use crate::console::{Failure, number, parse_query};
-use crate::decisions::EXACT_REASONS_MAX;
-use crate::decisions::holds::Query;
 use crate::places;
 use crate::session::Visitor;
 

@@ -14,10 +14,10 @@ use serde_json::json;
 use super::decide::{retry_preview, retrying};
 use super::subject::{State, Subject, Target};
 use super::{Action, nothing_to_do, resend};
+use crate::console::content::items_of;
+use crate::console::editable::{self, Editable};
 use crate::console::{Failure, Page, link, parse_query, respond};
-use crate::decisions::content::items_of;
-use crate::decisions::editable::{self, Editable};
-use crate::decisions::{diff, expired, masked, redirect, require};
+use crate::console::{diff, expired, masked, redirect, require};
 use crate::session::{Posted, Visitor};
 
 /// A message that is being edited. The draft is stored in the session, so that the edit is conditional on the turn at

@@ -26,9 +26,9 @@ use super::forecast::{self, Forecast, KEY_ORDER_UNKNOWN};
 use super::{
     Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, require_instance, resend,
 };
+use crate::console::dead_letters::Filter;
+use crate::console::{EXACT_REASONS_MAX, dead_letters_of, masked, require};
 use crate::console::{Failure, number, parse_query};
-use crate::decisions::dead_letters::Filter;
-use crate::decisions::{EXACT_REASONS_MAX, dead_letters_of, masked, require};
 use crate::places;
 use crate::session::Visitor;
 

@@ -12,7 +12,7 @@ use super::forecast::{self, KEY_ORDER_UNKNOWN};
 use super::subject::{State, Subject, Target};
 use super::{Action, Outcome, Preview, counted, nothing_to_do, operator_holds, resend};
 use crate::console::Failure;
-use crate::decisions::masked;
+use crate::console::masked;
 use crate::session::Visitor;
 
 const KEY_IS_HELD: &str = "This message waits for the decision about its key. Retry, edit or skip that key on the \

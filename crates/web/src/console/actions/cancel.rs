@@ -8,7 +8,7 @@ use ordo_model::instance;
 use super::subject::Target;
 use super::{Action, Outcome, Preview, nothing_to_do};
 use crate::console::Failure;
-use crate::decisions::{dead_letters_of, masked, message_link};
+use crate::console::{dead_letters_of, masked, message_link};
 use crate::session::Visitor;
 
 pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {

@@ -13,9 +13,9 @@ use zip::result::ZipResult;
 use zip::write::SimpleFileOptions;
 
 use super::Query;
+use crate::console::download::file_name;
+use crate::console::selection::Selection;
 use crate::console::{Failure, parse_query, respond};
-use crate::decisions::download::file_name;
-use crate::decisions::selection::Selection;
 use crate::places;
 use crate::session::{Posted, Visitor};
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Preview, nothing_to_do, operator_holds, require_instance};
 use crate::console::{Failure, link, number};
-use crate::decisions::{dead_letters_of, masked, message_link, require};
+use crate::console::{dead_letters_of, masked, message_link, require};
 use crate::session::Visitor;
 
 /// Maximum number of pages, of 1,000 holds each, that are searched for a message's key hold when the URL gives no
