@@ -128,7 +128,7 @@ fn wall_ms(entry: &Entry) -> u64 {
     let EntryPayload::Normal(data) = &entry.payload else {
         return 0;
     };
-    let decoded = ordo_wire::entry::decode(data.0.clone());
+    let decoded = ordo_storage::entry::decode(data.0.clone());
     decoded.expect("it equals a committed entry").wall_time.0
 }
 

@@ -337,9 +337,10 @@ impl Observer for WatchedLoops {
 
 /// Decodes a log entry, applies `change`, and encodes the entry again.
 fn rewritten(data: &Bytes, change: impl FnOnce(&mut ordo_core::Entry)) -> Bytes {
-    let mut entry = ordo_wire::entry::decode(data.clone()).expect("a node decodes what it encoded");
+    let mut entry =
+        ordo_storage::entry::decode(data.clone()).expect("a node decodes what it encoded");
     change(&mut entry);
-    ordo_wire::entry::encode(&entry)
+    ordo_storage::entry::encode(&entry)
 }
 
 /// Implements `Bug::LeasesNeverEnd`: gives the stages of each new interface a lease that outlasts the run.
@@ -428,7 +429,7 @@ impl Replicate for WatchedConsensus {
         self.host.pass(Point::Submitted);
         let notes = self.host.notes.clone();
         let counted = submitted.inspect_ok(move |replies| {
-            let entry = ordo_wire::entry::decode(data).expect("a node decodes what it encoded");
+            let entry = ordo_storage::entry::decode(data).expect("a node decodes what it encoded");
             for (command, reply) in entry.commands.iter().zip(replies) {
                 commands::count(&notes, command, reply);
             }

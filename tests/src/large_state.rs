@@ -183,7 +183,7 @@ fn entries(size: Size) -> impl Iterator<Item = std::io::Result<(Entry, Option<Re
                 commands,
                 level: ordo_core::FeatureLevel::BASE,
             };
-            EntryPayload::Normal(ordo_wire::entry::encode(&entry).into())
+            EntryPayload::Normal(ordo_storage::entry::encode(&entry).into())
         })
     });
     let payloads = std::iter::once(membership).chain(normal);

@@ -81,7 +81,7 @@ fn append(log: &Log, writer: &mut LogWriter, bodies: &[Bytes]) -> Duration {
 /// One entry, or as many as gather under load, with one sync.
 fn appends(criterion: &mut Criterion) {
     let (mut traffic, _) = Traffic::over(1, 1);
-    let body = ordo_wire::entry::encode(&traffic.lives()[0]);
+    let body = ordo_storage::entry::encode(&traffic.lives()[0]);
     let mut group = criterion.benchmark_group("log");
     // There is nothing to sync in files in memory.
     let in_memory = tempfile::tempdir_in("/dev/shm");
@@ -114,7 +114,7 @@ fn committed(entry: &ordo_core::Entry) -> Entry {
     };
     Entry {
         log_id: LogId::new(leader, entry.position.n),
-        payload: EntryPayload::Normal(ordo_wire::entry::encode(entry).into()),
+        payload: EntryPayload::Normal(ordo_storage::entry::encode(entry).into()),
     }
 }
 

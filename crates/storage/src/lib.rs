@@ -1,15 +1,17 @@
 //! Durable storage of a node: the Raft log, the state and its snapshots.
 //!
-//! - `log`: the Raft log's segment files. `raft_log` adapts the log to openraft's storage traits.
-//! - `store`: the on-disk state, in RocksDB. `engine` has the traits for substituting another key-value map.
-//! - `snapshot`: builds, sends, receives and retains snapshots of the store.
+//! - `log`: the Raft log's segment files; `raft_log` gives them to openraft.
+//! - `entry`: encodes and decodes the commands of a log entry.
+//! - `store`: the state on the disk, in RocksDB; `engine` is the interface for another map in its place.
+//! - `snapshot`: snapshots of the store: built, sent, received, kept.
 //! - `scrub`: verifies the files of a running node.
-//! - `stopped`: gives read-only access to the log and the state of a stopped node.
-//! - `machine`: the thread that owns the in-memory state and applies committed entries.
+//! - `stopped`: the log and the state of a stopped node, read without changing them.
+//! - `machine`: the thread that owns the state in memory and applies entries to it.
 
 mod disk;
 mod driver;
 pub mod engine;
+pub mod entry;
 mod error;
 pub mod log;
 mod machine;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ordo_core::Entry;
-use ordo_wire::entry::{self, DecodeError, ENTRY_VERSION, command_from_proto, command_to_proto};
+use ordo_storage::entry::{self, DecodeError, ENTRY_VERSION, command_from_proto, command_to_proto};
 use ordo_wire::internal::v1 as proto;
 use prost::Message;
 

@@ -7,14 +7,15 @@
 //! | `commands` | | builders of common commands and entries |
 //! | `traffic` | | the log entries of a busy cluster, for benchmarks |
 //! | `mllp_cases` | | messages and replies with unusual framing or encoding |
-//! | `by_prost`, `damage` | `wire` | a reference codec for log entries, and corrupted protobuf messages |
+//! | `damage` | `wire` | corrupted protobuf messages |
+//! | `by_prost` | `storage`, `wire` | a reference codec for log entries |
 //! | `MemDisk`, `MemoryState` | `storage` | the log's disk and the state's engine in memory, with crashes and faults |
 //! | `scripted_node` | `client` | a gRPC server whose responses a test scripts |
 //! | `waiting` | `waiting` | bounded waiting for a condition |
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(missing_docs, reason = "test code, which is public only to be shared")]
 
-#[cfg(feature = "wire")]
+#[cfg(all(feature = "storage", feature = "wire"))]
 pub mod by_prost;
 pub mod commands;
 #[cfg(feature = "wire")]

@@ -147,7 +147,9 @@ pub fn changes_from_proto(changes: v1::ReplyChanges, level: FeatureLevel) -> Rep
     }
 }
 
-pub(crate) fn changes_to_proto(changes: &ReplyChanges) -> v1::ReplyChanges {
+/// Converts the changes to a destination's awaited replies to the protocol.
+#[must_use]
+pub fn changes_to_proto(changes: &ReplyChanges) -> v1::ReplyChanges {
     let extension = changes.extension;
     v1::ReplyChanges {
         closed: changes.closed.iter().map(|sequence| sequence.0).collect(),

@@ -1,6 +1,5 @@
 //! Conversions between the public protocol and the state machine's types.
 
-use crate::entry::DecodeError;
 use crate::v1::{self, FailureAction, SkipReason};
 use bytes::Bytes;
 pub use ordo_core::AuditHash;
@@ -260,20 +259,12 @@ fn on_failure_to_proto(on_failure: OnFailure) -> Option<v1::FailurePolicy> {
     })
 }
 
-/// Converts an interface configuration from a log entry. The entry's configuration is complete, so no default is filled
-/// in.
-///
-/// # Errors
-/// If the configuration has no destination, and so cannot have been proposed.
-pub fn interface_config_from_entry(
-    config: v1::InterfaceConfig,
-) -> Result<InterfaceConfig, DecodeError> {
+/// Converts an interface's configuration from a log entry or a row. Those are complete, so no default is filled in.
+/// Returns `None` for a configuration without destinations, which no leader proposes.
+#[must_use]
+pub fn interface_config_from_entry(config: v1::InterfaceConfig) -> Option<InterfaceConfig> {
     let config = config_from_proto(config, Zero::Zero);
-    if config.destinations.is_empty() {
-        Err(DecodeError::Field("destinations"))
-    } else {
-        Ok(config)
-    }
+    (!config.destinations.is_empty()).then_some(config)
 }
 
 /// Converts an interface configuration to protobuf, without the placeholders of removed destinations.

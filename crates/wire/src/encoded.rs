@@ -23,7 +23,7 @@ pub struct Encoded(pub Vec<u8>);
 impl Encoded {
     /// Appends a varint field, unless the value is 0.
     #[inline]
-    pub(crate) fn number(&mut self, field: u32, value: impl Into<u64>) {
+    pub fn number(&mut self, field: u32, value: impl Into<u64>) {
         let value = value.into();
         if value != 0 {
             self.varint(u64::from(field << 3));
@@ -32,7 +32,7 @@ impl Encoded {
     }
 
     /// Appends a `fixed64` field, unless the value is 0.
-    pub(crate) fn fixed(&mut self, field: u32, value: u64) {
+    pub fn fixed(&mut self, field: u32, value: u64) {
         if value != 0 {
             self.varint(u64::from(field << 3 | 1));
             self.0.extend_from_slice(&value.to_le_bytes());
@@ -41,7 +41,7 @@ impl Encoded {
 
     /// Appends a `bytes` or `string` field, unless the value is empty.
     #[inline]
-    pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) {
+    pub fn bytes(&mut self, field: u32, value: &[u8]) {
         if !value.is_empty() {
             self.bytes_or_none(field, value);
         }
@@ -49,7 +49,7 @@ impl Encoded {
 
     /// Appends a `bytes` field even if the value is empty, for optional fields in which empty differs from absent.
     #[inline]
-    pub(crate) fn bytes_or_none(&mut self, field: u32, value: &[u8]) {
+    pub fn bytes_or_none(&mut self, field: u32, value: &[u8]) {
         self.varint(u64::from(field << 3 | 2));
         self.varint(value.len() as u64);
         self.0.extend_from_slice(value);
@@ -58,7 +58,7 @@ impl Encoded {
     /// Appends a nested message whose fields `write` adds. `payload_bytes` is a lower bound on the nested message's
     /// length, used to reserve space for the length prefix.
     #[inline]
-    pub(crate) fn message<T>(
+    pub fn message<T>(
         &mut self,
         field: u32,
         payload_bytes: usize,
@@ -83,7 +83,7 @@ impl Encoded {
     }
 
     /// Appends headers as a repeated field.
-    pub(crate) fn headers(&mut self, field: u32, headers: &[Header]) {
+    pub fn headers(&mut self, field: u32, headers: &[Header]) {
         for header in headers {
             self.message(field, 0, |to| {
                 to.bytes(tags::header::NAME, header.name.as_bytes());
@@ -99,7 +99,7 @@ impl Encoded {
 
     /// Appends a bare varint without a field key, such as an element of a packed repeated field.
     #[inline]
-    pub(crate) fn varint(&mut self, mut value: u64) {
+    pub fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push(value as u8 | 0x80);
             value >>= 7;

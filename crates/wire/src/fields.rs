@@ -9,7 +9,7 @@ use std::iter;
 
 /// A cursor over the unread fields of a protobuf message, which must be requested in order of field number. An
 /// unexpected field is never consumed, so it blocks all later fields and makes `end` fail.
-pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
+pub struct Fields<'a>(pub &'a [u8]);
 
 impl<'a> Fields<'a> {
     /// Consumes the next field and returns its value, if the field has this tag and wire type and `read` succeeds.
@@ -32,27 +32,31 @@ impl<'a> Fields<'a> {
         Some(value)
     }
 
+    /// Reads a varint field, or returns 0 if the next field is another one.
     #[inline]
-    pub(crate) fn number(&mut self, tag: u32) -> u64 {
+    pub fn number(&mut self, tag: u32) -> u64 {
         self.field(tag, WireType::Varint, varint)
             .unwrap_or_default()
     }
 
+    /// Reads a `fixed64` field, or returns 0 if the next field is another one.
     #[inline]
-    pub(crate) fn fixed(&mut self, tag: u32) -> u64 {
+    pub fn fixed(&mut self, tag: u32) -> u64 {
         self.field(tag, WireType::SixtyFourBit, |rest| {
             rest.try_get_u64_le().ok()
         })
         .unwrap_or_default()
     }
 
+    /// Reads a length-delimited field, or returns `None` if the next field is another one.
     #[inline]
-    pub(crate) fn bytes(&mut self, tag: u32) -> Option<&'a [u8]> {
+    pub fn bytes(&mut self, tag: u32) -> Option<&'a [u8]> {
         self.field(tag, WireType::LengthDelimited, delimited)
     }
 
+    /// Reads a string field, or returns an empty string if the next field is another one or is not UTF-8.
     #[inline]
-    pub(crate) fn text(&mut self, tag: u32) -> &'a str {
+    pub fn text(&mut self, tag: u32) -> &'a str {
         self.field(tag, WireType::LengthDelimited, |rest| {
             str::from_utf8(delimited(rest)?).ok()
         })
@@ -62,7 +66,7 @@ impl<'a> Fields<'a> {
     /// Reads a `bytes` field as a zero-copy slice of `frame`, the buffer being decoded. Returns empty bytes if the
     /// field is not next.
     #[inline]
-    pub(crate) fn slice(&mut self, tag: u32, frame: &Bytes) -> Bytes {
+    pub fn slice(&mut self, tag: u32, frame: &Bytes) -> Bytes {
         self.bytes(tag)
             .map_or_else(Bytes::new, |bytes| frame.slice_ref(bytes))
     }
@@ -70,11 +74,7 @@ impl<'a> Fields<'a> {
     /// Reads the consecutive elements of a repeated message field, stopping before the first that `read` does not
     /// consume completely.
     #[inline]
-    pub(crate) fn messages<M>(
-        &mut self,
-        tag: u32,
-        read: impl Fn(&mut Fields<'a>) -> Option<M>,
-    ) -> Vec<M> {
+    pub fn messages<M>(&mut self, tag: u32, read: impl Fn(&mut Fields<'a>) -> Option<M>) -> Vec<M> {
         let mut messages = Vec::with_capacity(Fields(self.0).count(tag));
         messages.extend(iter::from_fn(|| self.message(tag, &read)));
         messages
@@ -82,7 +82,7 @@ impl<'a> Fields<'a> {
 
     /// Reads a nested message. Returns `None`, and consumes nothing, unless `read` consumes all of the nested message.
     #[inline]
-    pub(crate) fn message<M>(
+    pub fn message<M>(
         &mut self,
         tag: u32,
         read: impl FnOnce(&mut Fields<'a>) -> Option<M>,
@@ -97,13 +97,13 @@ impl<'a> Fields<'a> {
 
     /// Counts the consecutive length-delimited fields with this tag at the cursor.
     #[inline]
-    pub(crate) fn count(mut self, tag: u32) -> usize {
+    pub fn count(mut self, tag: u32) -> usize {
         iter::from_fn(|| self.bytes(tag)).count()
     }
 
     /// Returns `Some` if the whole message has been consumed.
     #[inline]
-    pub(crate) fn end(self) -> Option<()> {
+    pub fn end(self) -> Option<()> {
         self.0.is_empty().then_some(())
     }
 }
@@ -118,7 +118,7 @@ fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// Reads a varint. The one-byte and two-byte cases, which cover nearly all values, are inlined.
 #[inline(always)]
-pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
+pub fn varint(rest: &mut &[u8]) -> Option<u64> {
     let (value, after) = match *rest {
         [byte @ ..0x80, after @ ..] => ((*byte).into(), after),
         [low, high @ ..0x80, after @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, after),

@@ -579,7 +579,9 @@ pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> 
     })
 }
 
-pub(crate) const fn behind_at(stored: &crate::v1::Position) -> AnswerKind {
+/// Returns the answer of a consumer whose receiver has only stored messages up to `stored`.
+#[must_use]
+pub const fn behind_at(stored: &crate::v1::Position) -> AnswerKind {
     AnswerKind::Behind {
         incarnation: Incarnation(stored.incarnation),
         stored: Sequence(stored.sequence),

@@ -6,9 +6,9 @@ use ordo_wire::convert::header_from_proto;
 use ordo_wire::encoded::Encoded;
 use ordo_wire::encoded::delivery::{Content, Delivery, write_deliveries};
 use ordo_wire::encoded::work::{Assignment, ChainedOutcome, ChainedStage, Report};
+use ordo_wire::v1;
 use ordo_wire::v1::work_chained_outcome::Outcome as Chained;
 use ordo_wire::v1::work_report::Outcome;
-use ordo_wire::{entry, internal, v1};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
@@ -318,17 +318,5 @@ proptest! {
         let deliveries = vec![v1::Deliveries { subscription, epoch, deliveries }];
         let response = v1::DeliverResponse { deliveries, ..Default::default() };
         prop_assert_eq!(encoded.0, response.encode_to_vec());
-    }
-
-    #[test]
-    fn the_rules_of_an_entry_are_read_as_by_prost(term in number(), rules in small(), commands in 0..3_usize) {
-        let commands = vec![internal::v1::Command::default(); commands];
-        let fields = internal::v1::Entry { term, rules, commands, ..Default::default() };
-        let mut bytes = vec![entry::ENTRY_VERSION];
-        bytes.extend(fields.encode_to_vec());
-        prop_assert_eq!(entry::rules_of(&bytes), rules);
-        // A truncated key makes the entry malformed.
-        bytes.push(0x80);
-        prop_assert_eq!(entry::rules_of(&bytes), 0);
     }
 }

@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use ordo_core::Entry;
+use ordo_storage::entry::{DecodeError, ENTRY_VERSION, decode, encode};
 use ordo_test_support::by_prost;
-use ordo_wire::entry::{DecodeError, ENTRY_VERSION, decode, encode};
 
 /// That of 0.1.0, and today's.
 const VERSIONS: [u8; 2] = [1, ENTRY_VERSION];

@@ -13,9 +13,9 @@ use ordo_core::{
     Production, RunPosition, Sequence, StageConfig, State, UpdateInterface, WallTime, invariants,
     validate_interface_name,
 };
+use ordo_storage::entry::{decode, encode};
 use ordo_wire::codec;
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
-use ordo_wire::entry::{decode, encode};
 use ordo_wire::request::{
     answer_of, ingest_of, name_of, report_of, stages_of, subscription_of, uuid_of,
 };

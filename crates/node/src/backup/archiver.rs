@@ -408,7 +408,7 @@ pub(super) fn entry_of(record: Record) -> Result<Entry, BackupError> {
     let index = record.index;
     let data = record.into_payload();
     let wall_time_ms = match decode_record(index, data.clone())?.payload {
-        EntryPayload::Normal(entry) => ordo_wire::entry::wall_time_of(&entry.0).0,
+        EntryPayload::Normal(entry) => ordo_storage::entry::wall_time_of(&entry.0).0,
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     };
     Ok(Entry {

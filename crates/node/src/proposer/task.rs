@@ -478,7 +478,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             .commands
             .inc_by(entry.commands.len() as u64);
         let span = span_of(&entry);
-        let data = ordo_wire::entry::encode(&entry);
+        let data = ordo_storage::entry::encode(&entry);
         let commands = entry.commands.len();
         drop(entry);
         let submitted = self.raft.submit(data, leader).await;

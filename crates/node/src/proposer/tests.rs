@@ -43,7 +43,7 @@ impl Replicate for Fake {
         assert_eq!(inner.leader, Some(leader));
         inner
             .entries
-            .push_back((ordo_wire::entry::decode(data).unwrap(), sender));
+            .push_back((ordo_storage::entry::decode(data).unwrap(), sender));
         receiver
             .map(|there| there.unwrap_or(Err(SubmitError::Unknown)))
             .boxed()

@@ -74,7 +74,7 @@ impl Forwarder {
     }
 
     fn encode(&self, commands: Vec<Command>) -> proto::ForwardRequest {
-        let entry = ordo_wire::entry::encode(&Entry {
+        let entry = ordo_storage::entry::encode(&Entry {
             cluster_time: ClusterTime::default(),
             wall_time: WallTime::default(),
             position: RunPosition::default(),
@@ -97,7 +97,7 @@ impl Forwarder {
                 "node {from} is not a member"
             )));
         }
-        match ordo_wire::entry::decode(request.entry) {
+        match ordo_storage::entry::decode(request.entry) {
             Ok(entry) if entry.commands.iter().all(may_be_forwarded) => {
                 within(FORWARD_WITHIN * FACTOR_MAX, self.commit(entry.commands)).await
             }

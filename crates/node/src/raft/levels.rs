@@ -7,8 +7,8 @@
 
 use crate::level::{BASE, ClusterLevel, SUPPORTED};
 use openraft::raft::AppendEntriesRequest;
+use ordo_storage::entry::rules_of;
 use ordo_storage::{EntryPayload, LeaderId, TypeConfig};
-use ordo_wire::entry::rules_of;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -160,7 +160,7 @@ mod tests {
             prev_log_id: None,
             entries: vec![Entry {
                 log_id: LogId::new(LeaderId::new(term, 1), 1),
-                payload: EntryPayload::Normal(EntryData(ordo_wire::entry::encode(&entry))),
+                payload: EntryPayload::Normal(EntryData(ordo_storage::entry::encode(&entry))),
             }],
             leader_commit: None,
         }

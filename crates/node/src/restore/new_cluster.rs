@@ -325,7 +325,7 @@ impl<'a> NewCluster<'a> {
         let nodes = BTreeMap::from([(node_id, self.member.clone())]);
         let alone = Membership::new(vec![BTreeSet::from([node_id])], nodes);
         let payloads = [
-            EntryPayload::Normal(ordo_wire::entry::encode(commands).into()),
+            EntryPayload::Normal(ordo_storage::entry::encode(commands).into()),
             EntryPayload::Membership(alone.expect("the voter is among the nodes")),
         ];
         let entry = |(payload, index)| Entry {

@@ -323,13 +323,13 @@ fn limit_positions(
     let EntryPayload::Normal(data) = &mut entry.payload else {
         return Ok(());
     };
-    let mut decoded = ordo_wire::entry::decode(data.0.clone()).map_err(RestoreError::storage)?;
+    let mut decoded = ordo_storage::entry::decode(data.0.clone()).map_err(RestoreError::storage)?;
     let mut is_changed = false;
     for command in &mut decoded.commands {
         is_changed |= shared.limit_position(incarnation, command);
     }
     if is_changed {
-        *data = ordo_wire::entry::encode(&decoded).into();
+        *data = ordo_storage::entry::encode(&decoded).into();
     }
     Ok(())
 }

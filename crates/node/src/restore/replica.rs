@@ -100,7 +100,7 @@ impl Replica {
     /// Returns the wall time of the last entry that has one. The state's wall time is only the fallback: it is the
     /// maximum over all entries, which is too late if an earlier leader's clock was ahead.
     pub(super) async fn last_time(&self) -> Result<WallTime, RestoreError> {
-        let last = self.last_commands.clone().map(ordo_wire::entry::decode);
+        let last = self.last_commands.clone().map(ordo_storage::entry::decode);
         match last.transpose().map_err(RestoreError::storage)? {
             Some(entry) => Ok(entry.wall_time),
             None => self.query(|view| view.state.wall_time()).await,

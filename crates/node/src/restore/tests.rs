@@ -104,7 +104,7 @@ fn history(peers: &[PeerConfig]) -> Vec<Entry> {
                 commands: vec![command],
                 level: FeatureLevel::BASE,
             };
-            EntryPayload::Normal(ordo_wire::entry::encode(&entry).into())
+            EntryPayload::Normal(ordo_storage::entry::encode(&entry).into())
         });
         Entry {
             log_id: LogId::new(OLD_LEADER, index),

@@ -354,11 +354,10 @@ impl<O: Observer> MachineLoop<O> {
                 Ok(Vec::new())
             }
             EntryPayload::Normal(data) => {
-                let entry =
-                    ordo_wire::entry::decode(data.0).map_err(|error| StoreError::Entry {
-                        index,
-                        what: error.to_string(),
-                    })?;
+                let entry = crate::entry::decode(data.0).map_err(|error| StoreError::Entry {
+                    index,
+                    what: error.to_string(),
+                })?;
                 self.note_hash_request(&entry.commands);
                 let mut commands = entry.commands.iter();
                 let has_changes = commands.any(|command| !matches!(command, Command::HashState(_)));

@@ -378,7 +378,7 @@ fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
             }
             let (name, incarnation, config_version, config): (_, _, _, Vec<u8>) = fields;
             let config = v1::InterfaceConfig::decode(config.as_slice()).ok();
-            let config = config.and_then(|config| interface_config_from_entry(config).ok());
+            let config = config.and_then(interface_config_from_entry);
             Ok(ConfigRow {
                 name,
                 incarnation,

@@ -35,7 +35,7 @@ fn entries(changes: Vec<AccessChange>) -> Vec<ordo_storage::Entry> {
         };
         ordo_storage::Entry {
             log_id: log_id(n),
-            payload: EntryPayload::Normal(ordo_wire::entry::encode(&entry).into()),
+            payload: EntryPayload::Normal(ordo_storage::entry::encode(&entry).into()),
         }
     });
     entries.collect()

@@ -24,7 +24,7 @@ fn entries(scenario: &mut Scenario, lines: &str) -> Vec<ordo_storage::Entry> {
         };
         ordo_storage::Entry {
             log_id: log_id(n),
-            payload: EntryPayload::Normal(ordo_wire::entry::encode(&entry).into()),
+            payload: EntryPayload::Normal(ordo_storage::entry::encode(&entry).into()),
         }
     };
     lines.trim().lines().map(entry).collect()

@@ -4,6 +4,7 @@
 
 mod access;
 mod backup;
+mod earlier_entries;
 mod earlier_level;
 mod earlier_version;
 mod kept_headers;

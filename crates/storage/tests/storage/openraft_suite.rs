@@ -251,7 +251,7 @@ impl Node {
             commands: vec![command],
             level: ordo_core::FeatureLevel::BASE,
         };
-        let data = EntryData(ordo_wire::entry::encode(&entry));
+        let data = EntryData(ordo_storage::entry::encode(&entry));
         let written = self.raft.client_write(data).await.unwrap();
         let observed = self.last_applied.0.load(Ordering::Acquire);
         assert!(

@@ -108,7 +108,7 @@ fn entry(index: u64, messages: u64) -> ordo_storage::Entry {
     };
     ordo_storage::Entry {
         log_id: log_id(index),
-        payload: EntryPayload::Normal(ordo_wire::entry::encode(&entry).into()),
+        payload: EntryPayload::Normal(ordo_storage::entry::encode(&entry).into()),
     }
 }
 

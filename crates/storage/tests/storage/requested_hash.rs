@@ -31,7 +31,7 @@ fn entries(indexes: RangeInclusive<u64>) -> Vec<ordo_storage::Entry> {
         };
         ordo_storage::Entry {
             log_id: log_id(n),
-            payload: EntryPayload::Normal(ordo_wire::entry::encode(&entry).into()),
+            payload: EntryPayload::Normal(ordo_storage::entry::encode(&entry).into()),
         }
     });
     entries.collect()

@@ -486,7 +486,7 @@ fn following(script: &Script, commands: Vec<Command>) -> ordo_storage::Entry {
         commands,
         level: ordo_core::FeatureLevel::BASE,
     };
-    let data = ordo_wire::entry::encode(&entry).into();
+    let data = ordo_storage::entry::encode(&entry).into();
     ordo_storage::Entry {
         log_id: log_id(script.index + 1),
         payload: EntryPayload::Normal(data),

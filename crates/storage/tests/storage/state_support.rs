@@ -94,9 +94,9 @@ impl Script {
             1 => EntryPayload::Membership(self.membership()),
             index if index > 2 && index.is_multiple_of(10) => EntryPayload::Blank,
             _ => {
-                let encoded = ordo_wire::entry::encode(&self.entry());
+                let encoded = ordo_storage::entry::encode(&self.entry());
                 // The replica applies what a log would give it.
-                let entry = ordo_wire::entry::decode(encoded.clone()).unwrap();
+                let entry = ordo_storage::entry::decode(encoded.clone()).unwrap();
                 self.state
                     .apply(&Production, self.index, entry, &mut Vec::new());
                 EntryPayload::Normal(encoded.into())

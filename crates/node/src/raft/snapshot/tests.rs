@@ -93,7 +93,7 @@ impl Node {
                 commands: vec![command],
                 level: ordo_core::FeatureLevel::BASE,
             };
-            EntryPayload::Normal(ordo_wire::entry::encode(&entry).into())
+            EntryPayload::Normal(ordo_storage::entry::encode(&entry).into())
         }));
         let entries = (1..).zip(payloads).map(|(index, payload)| {
             let leader = LeaderId {

@@ -167,7 +167,7 @@ async fn a_position_in_the_tail_counts_only_up_to_the_branch_point() {
     let EntryPayload::Normal(data) = &mut entries[4].payload else {
         panic!("it has commands");
     };
-    let mut tail = ordo_wire::entry::decode(data.0.clone()).unwrap();
+    let mut tail = ordo_storage::entry::decode(data.0.clone()).unwrap();
     tail.commands.push(Command::Grant(Grant {
         interface: id("lab"),
         destination: DestinationNumber(0),
@@ -177,7 +177,7 @@ async fn a_position_in_the_tail_counts_only_up_to_the_branch_point() {
         receiver: String::new(),
         stores_positions: false,
     }));
-    *data = ordo_wire::entry::encode(&tail).into();
+    *data = ordo_storage::entry::encode(&tail).into();
     let disk = FileDisk::open(root.path().join("log")).unwrap();
     write_log(Arc::new(disk), &entries[..=4]).await;
     write_state(root.path(), &entries[..=1]).await;

@@ -37,7 +37,7 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
             .into_iter()
             .map(|bytes| v1::StageConfig::decode(bytes).ok())
             .collect::<Option<_>>()?;
-        row.config.numbered_stages = interface_config_from_entry(numbered).ok()?.stages;
+        row.config.numbered_stages = interface_config_from_entry(numbered)?.stages;
         row.history = history;
         row.stage_lists = lists;
         return (history != ConfigHistory::default()).then(|| Row::Config(Box::new(row)));

@@ -1,13 +1,15 @@
 //! Converts the state machine's commands to their protobuf messages.
 
-use crate::awaited::{awaited_to_proto, changes_to_proto};
-use crate::convert::{headers_to_proto, interface_config_to_proto, key_to_proto, reply_to_proto};
-use crate::internal::v1 as proto;
 use bytes::Bytes;
 use ordo_core::{
     Answer, AnswerKind, Command, DeadLetterKey, Decision, DestinationNumber, Edit, Ingest, Lookup,
     NewItem, Outcome, Report, ResendMessage, SharedHistory,
 };
+use ordo_wire::awaited::{awaited_to_proto, changes_to_proto};
+use ordo_wire::convert::{
+    headers_to_proto, interface_config_to_proto, key_to_proto, reply_to_proto,
+};
+use ordo_wire::internal::v1 as proto;
 use uuid::Uuid;
 
 /// Converts a command to protobuf.
@@ -388,8 +390,8 @@ fn decision_to_proto(decision: &Decision) -> proto::Decision {
     }
 }
 
-pub(super) fn edit_to_proto(edit: &Edit) -> crate::v1::MessageEdit {
-    crate::v1::MessageEdit {
+pub(super) fn edit_to_proto(edit: &Edit) -> ordo_wire::v1::MessageEdit {
+    ordo_wire::v1::MessageEdit {
         payload: edit.payload.clone(),
         headers: headers_to_proto(&edit.headers),
         from_original: edit.is_original,
@@ -528,7 +530,7 @@ fn answer_to_proto(c: &Answer) -> proto::Answer {
         AnswerKind::Behind {
             incarnation,
             stored,
-        } => To::Behind(crate::v1::Position {
+        } => To::Behind(ordo_wire::v1::Position {
             incarnation: incarnation.0,
             sequence: stored.0,
             ..Default::default()

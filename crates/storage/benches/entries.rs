@@ -1,8 +1,8 @@
 //! Time that log entries with a hundred commands of one kind take to be encoded and decoded.
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use ordo_storage::entry::{decode, encode};
 use ordo_test_support::traffic::{MESSAGES, Traffic};
-use ordo_wire::entry::{decode, encode};
 
 fn entries(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("entry");

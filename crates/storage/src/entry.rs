@@ -9,11 +9,11 @@ mod to_proto;
 pub use from_proto::command_from_proto;
 pub use to_proto::command_to_proto;
 
-use crate::encoded::Encoded;
-use crate::internal::v1 as proto;
-use crate::tags::internal as tags;
 use bytes::{Buf, Bytes};
 use ordo_core::{ClusterTime, Command, Entry, FeatureLevel, RunPosition, WallTime};
+use ordo_wire::encoded::Encoded;
+use ordo_wire::internal::v1 as proto;
+use ordo_wire::tags::internal as tags;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field, uint32, uint64};
 

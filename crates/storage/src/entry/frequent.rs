@@ -5,17 +5,17 @@
 //! The bytes written here are the same as prost's.
 
 use super::from_proto::{destination, digest, interface, message_key, uuid};
-use crate::encoded::Encoded;
-use crate::fields::{Fields, varint};
-use crate::push_with;
-use crate::tags::internal as tags;
-use crate::tags::internal::command::{ANSWER, INGEST, REPORT};
-use crate::tags::internal::entry::COMMANDS;
 use bytes::{Buf, Bytes};
 use ordo_core::{
     Answer, AnswerKind, ChainedOutcome, Command, Epoch, Header, Ingest, MessageId, Outcome,
     ProducerSession, Report, ReportSource, Sequence, StageNumber, Turn,
 };
+use ordo_wire::encoded::Encoded;
+use ordo_wire::fields::{Fields, varint};
+use ordo_wire::push_with;
+use ordo_wire::tags::internal as tags;
+use ordo_wire::tags::internal::command::{ANSWER, INGEST, REPORT};
+use ordo_wire::tags::internal::entry::COMMANDS;
 use std::num::NonZeroU64;
 
 /// Counts the consecutive commands, of any kind, at the start of the unread part of an entry.
@@ -175,7 +175,7 @@ fn read_complete(of: &mut Fields<'_>, entry: &Bytes) -> Option<Outcome> {
 }
 
 fn header(of: &mut Fields<'_>) -> Option<Header> {
-    use crate::tags::v1::header as tag;
+    use ordo_wire::tags::v1::header as tag;
     Some(Header {
         name: of.text(tag::NAME).to_owned(),
         value: of.text(tag::VALUE).to_owned(),

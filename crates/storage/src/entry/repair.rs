@@ -6,13 +6,13 @@ use super::from_proto::{
     message_key, resend_from_proto,
 };
 use super::to_proto::{dead_letter_to_proto, edit_to_proto, id, resend_to_proto};
-use crate::convert::key_to_proto;
-use crate::internal::v1 as proto;
 use ordo_core::{
     DeadLetterKey, DestinationSet, EditStart, Lineage, ManageRepair, OperatorEdit, RepairBasis,
     RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive, RepairStep, RepairVerdict,
     Sequence,
 };
+use ordo_wire::convert::key_to_proto;
+use ordo_wire::internal::v1 as proto;
 use proto::manage_repair::Step;
 use proto::repair_messages::Part;
 

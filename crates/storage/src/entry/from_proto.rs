@@ -1,10 +1,6 @@
 //! Converts protobuf messages to the state machine's commands, and checks their fields.
 
 use super::DecodeError;
-use crate::awaited::{awaited_from_proto, changes_from_proto};
-use crate::convert::{header_from_proto, interface_config_from_entry, reply_from_proto};
-use crate::internal::v1 as proto;
-use crate::migration::first_sequence_of;
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ChainedOutcome,
@@ -21,6 +17,10 @@ use ordo_core::{
     SetForwarding, SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber,
     StoredId, TrackReplies, Turn, UpdateInterface, WallTime,
 };
+use ordo_wire::awaited::{awaited_from_proto, changes_from_proto};
+use ordo_wire::convert::{header_from_proto, interface_config_from_entry, reply_from_proto};
+use ordo_wire::internal::v1 as proto;
+use ordo_wire::migration::first_sequence_of;
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
@@ -92,7 +92,8 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
             From::CreateInterface(c) => Command::CreateInterface(Box::new(CreateInterface {
                 interface: interface(&c.interface_id)?,
                 name: c.name,
-                config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
+                config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)
+                    .ok_or(DecodeError::Field("destinations"))?,
                 start: InterfaceStart {
                     held: c.held,
                     held_like: (!c.held_like.is_empty())
@@ -105,7 +106,8 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
             From::UpdateInterface(c) => Command::UpdateInterface(Box::new(UpdateInterface {
                 interface: interface(&c.interface_id)?,
                 config_version: c.config_version,
-                config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
+                config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)
+                    .ok_or(DecodeError::Field("destinations"))?,
                 release_held: c.release_held,
                 live: c.live,
                 discard: c.discard,
@@ -385,7 +387,7 @@ fn decision_from_proto(decision: Option<proto::Decision>) -> Result<Decision, De
     })
 }
 
-pub(super) fn edit_from_proto(edit: crate::v1::MessageEdit) -> Edit {
+pub(super) fn edit_from_proto(edit: ordo_wire::v1::MessageEdit) -> Edit {
     Edit {
         payload: edit.payload,
         headers: headers(edit.headers),
@@ -553,7 +555,7 @@ fn answer_from_proto(c: proto::Answer) -> Result<Answer, DecodeError> {
     use proto::answer::Answer as From;
     let kind = match c.answer.ok_or(DecodeError::Field("answer"))? {
         From::Ack(proto::Ack {}) => AnswerKind::Ack,
-        From::Behind(stored) => crate::request::behind_at(&stored),
+        From::Behind(stored) => ordo_wire::request::behind_at(&stored),
         From::Retry(p) => AnswerKind::Retry {
             after_ms: p.after_ms,
             reason: p.reason,
@@ -636,6 +638,6 @@ pub(super) fn message_key(bytes: &[u8]) -> Result<Option<MessageKey>, DecodeErro
     }
 }
 
-fn headers(headers: Vec<crate::v1::Header>) -> Vec<Header> {
+fn headers(headers: Vec<ordo_wire::v1::Header>) -> Vec<Header> {
     headers.into_iter().map(header_from_proto).collect()
 }

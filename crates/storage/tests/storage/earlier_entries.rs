@@ -6,7 +6,7 @@ use ordo_core::{
     Header, Incarnation, InterfaceConfig, InterfaceId, MessageId, Outcome, Sequence, StageNumber,
     Turn, WallTime,
 };
-use ordo_wire::entry::decode;
+use ordo_storage::entry::decode;
 use uuid::Uuid;
 
 const INTERFACE: InterfaceId = InterfaceId(Uuid::from_bytes([0x11; 16]));

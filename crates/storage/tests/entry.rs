@@ -18,10 +18,12 @@ use ordo_core::{
     SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageConfig, StageNumber,
     Turn, UpdateInterface, WallTime,
 };
+use ordo_storage::entry::{DecodeError, ENTRY_VERSION, decode, encode, rules_of};
 use ordo_test_support::by_prost;
 use ordo_test_support::damage::damage;
-use ordo_wire::entry::{DecodeError, ENTRY_VERSION, decode, encode};
+use ordo_wire::internal;
 use proptest::prelude::*;
+use prost::Message as _;
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
@@ -1100,6 +1102,18 @@ proptest! {
         prop_assert_eq!(again.position, entry.position);
         let all = |entry: &Entry| entry.commands.iter().map(text).collect::<Vec<_>>();
         prop_assert_eq!(all(&again), all(&entry));
+    }
+
+    #[test]
+    fn the_rules_of_an_entry_are_read_as_by_prost(term in any::<u64>(), rules in prop_oneof![0..3_u32, any::<u32>()], commands in 0..3_usize) {
+        let commands = vec![internal::v1::Command::default(); commands];
+        let fields = internal::v1::Entry { term, rules, commands, ..Default::default() };
+        let mut bytes = vec![ENTRY_VERSION];
+        bytes.extend(fields.encode_to_vec());
+        prop_assert_eq!(rules_of(&bytes), rules);
+        // A truncated key makes the entry malformed.
+        bytes.push(0x80);
+        prop_assert_eq!(rules_of(&bytes), 0);
     }
 
     #[test]

@@ -2,11 +2,11 @@
 //! again here: a log entry must stay readable when the validation rules change.
 
 use super::DecodeError;
-use crate::access::{role_of, role_to_proto};
-use crate::internal::v1 as proto;
 use bytes::Bytes;
 use ordo_core::access::{RoleGrant, TokenHash};
 use ordo_core::{AccessChange, ChangeAccess, WallTime};
+use ordo_wire::access::{role_of, role_to_proto};
+use ordo_wire::internal::v1 as proto;
 use proto::change_access::Change;
 
 pub(super) fn to_proto(command: &ChangeAccess) -> proto::ChangeAccess {
