@@ -3,7 +3,7 @@
 use crate::network::{self, PEER, PUBLIC};
 use crate::run::Notes;
 use ordo_client::{CallError, Cluster, Secret, proto};
-use ordo_model::attention::{self, Check, CheckState, Severity};
+use ordo_operations::attention::{self, Check, CheckState, Severity};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -27,6 +27,7 @@ section_previous() (
     git archive "${releases[0]}" | tar --extract --touch --directory "$source"
     printf '%s\n' '#![allow(warnings)]' 'mod '{cli,disaster,hl7,support,webhooks}';' 'mod operations { mod http_api; }' \
         >"$source/tests/tests/end_to_end/main.rs"
+    find "$source/tests/tests" -name '*.rs' -exec sed --in-place --file tests/previous/renames.sed {} +
     trap 'rm -rf "$program"' EXIT
     mkdir -p "$program"
     ln -sf "$source"/tests/tests/end_to_end/* "$program"

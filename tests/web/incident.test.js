@@ -78,7 +78,7 @@ const rowsBecause = async (why) => (await cluster.audit()).filter((row) => row.w
 before(async () => {
   await cluster.form();
   [gatewayAddress, labAddress] = [await freeAddress(), await freeAddress()];
-  url = await cluster.web({ log: "info,ordo_web=trace,ordo_model=trace,ordo_client=trace" });
+  url = await cluster.web({ log: "info,ordo_web=trace,ordo_operations=trace,ordo_client=trace" });
   browser = await launch();
   user = await User.of(browser, url);
   await user.open("/");

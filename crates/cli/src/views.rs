@@ -1,5 +1,4 @@
-//! Output formats for local files and for errors. The formats for the cluster's responses are in `ordo-model`, and are
-//! re-exported here.
+//! Views of local files and of errors. Those of the cluster's answers are in `ordo-operations`, and are exported here too.
 
 mod backup;
 mod certificate;
@@ -10,7 +9,7 @@ mod restore;
 pub use backup::{BackupList, CreatedBackup, ObsoleteBackups, PrunedBackups, verification};
 pub use certificate::CertificateCard;
 pub use context::ContextRow;
-pub use ordo_model::*;
+pub use ordo_operations::*;
 pub use refusal::RefusalRow;
 pub use restore::{loss_report, recovery, survey};
 

@@ -82,7 +82,7 @@ fn offered(source: &Path, ordo: &Path) -> Result<Items> {
     let mut cli = read("cli")?;
     let node = read("node")?;
     let gateway = read("gateway")?;
-    for part in ["bench", "cli-support", "demo", "model"] {
+    for part in ["bench", "cli-support", "demo", "operations"] {
         cli.include(read(part)?);
     }
     let web = read("web")?;

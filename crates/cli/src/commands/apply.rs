@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use ordo_model::changes::{ChangePlan, Options};
-use ordo_model::declarations::{self, Declarations, Format};
+use ordo_operations::changes::{ChangePlan, Options};
+use ordo_operations::declarations::{self, Declarations, Format};
 use ordo_wire::units::counted;
 
 use super::expected::ExpectedPlan;
@@ -37,7 +37,7 @@ The settings are the options of `ordo interface create`: {keys}, stage.NAME.KEY 
 Nothing is changed if the file has an error, or if the cluster would refuse one of the changes."#;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP.replace("{keys}", &ordo_model::settings::keys().into_iter().collect::<Vec<_>>().join(", ")))]
+#[command(after_help = AFTER_HELP.replace("{keys}", &ordo_operations::settings::keys().into_iter().collect::<Vec<_>>().join(", ")))]
 pub struct Args {
     /// The file that declares the interfaces, or `-` for standard input.
     file: PathBuf,

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use ordo_client::proto::{ClientKind, ListClientsRequest};
-use ordo_model::clients::Client;
+use ordo_operations::clients::Client;
 
 use crate::args::Global;
 use crate::output::Output;

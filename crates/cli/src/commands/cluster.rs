@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow};
 use ordo_client::proto::{AddNodeRequest, MoveNodeRequest, NodeRole};
 use ordo_client::{Admin, CallError, Uuid};
-use ordo_model::cluster::status;
+use ordo_operations::cluster::status;
 use ordo_wire::status::STATE_NOT_COMPARED;
 use serde_json::json;
 use tokio::time::{Instant, sleep};

@@ -4,9 +4,9 @@
 use anyhow::{Error, Result, bail};
 use ordo_client::{Admin, CallError};
 use ordo_format::{Row, table};
-use ordo_model::controls::{self, Control, ControlPlan, ControlSelection, PlannedControl};
-use ordo_model::hold_confirmation::{self, NotStopped};
-use ordo_model::names::Names;
+use ordo_operations::controls::{self, Control, ControlPlan, ControlSelection, PlannedControl};
+use ordo_operations::hold_confirmation::{self, NotStopped};
+use ordo_operations::names::Names;
 use ordo_wire::units::counted;
 
 use super::expected::{ExpectedInstance, ExpectedPlan};

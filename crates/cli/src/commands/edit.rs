@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::Admin;
 use ordo_client::proto::{Header, MessageEdit, Order};
-use ordo_model::dead_letters::from_original;
+use ordo_operations::dead_letters::from_original;
 use ordo_wire::order::items_in;
 use prost::Message as _;
 

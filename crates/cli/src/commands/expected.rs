@@ -3,7 +3,7 @@
 
 use anyhow::{Result, bail};
 use ordo_client::Admin;
-use ordo_model::instance;
+use ordo_operations::instance;
 use ordo_wire::instance::Instance;
 
 use crate::args;

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use anyhow::{Error, Result};
 use ordo_client::Admin;
 use ordo_client::proto::{Held, Interface, ListProblemsRequest};
-use ordo_model::command::option;
-use ordo_model::holds::{HoldAction, HoldSelection, is_outage};
-use ordo_model::query::no_such_prefix;
-use ordo_model::resume::PlanError;
+use ordo_operations::command::option;
+use ordo_operations::holds::{HoldAction, HoldSelection, is_outage};
+use ordo_operations::query::no_such_prefix;
+use ordo_operations::resume::PlanError;
 
 use crate::args::{self, Global};
 use crate::exit::{NotFound, UsageError};

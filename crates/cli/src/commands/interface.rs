@@ -16,7 +16,7 @@ use anyhow::{Result, bail};
 use clap::builder::RangedU64ValueParser;
 use ordo_client::proto::{self, CreateInterfaceRequest, InterfaceConfig};
 use ordo_client::{Admin, Reason};
-use ordo_model::changes::{self, Options, State};
+use ordo_operations::changes::{self, Options, State};
 use ordo_wire::limits::FIRST_SEQUENCE_MAX;
 use serde_json::json;
 

@@ -14,8 +14,8 @@ use ordo_client::proto::{
     self, FindMessagesRequest, MessagePart, ReadMessageRequest, SearchMessagesRequest,
 };
 use ordo_client::{Admin, Bytes, MessageSelector, Uuid};
-use ordo_model::resend::{last_edited_for, newest_version};
-use ordo_model::search::MessageContents;
+use ordo_operations::resend::{last_edited_for, newest_version};
+use ordo_operations::search::MessageContents;
 
 use super::needs_reader;
 use crate::args::{self, Global};

@@ -5,13 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ordo_cli_support::shutdown;
 use ordo_client::proto::ListInterfacesRequest;
 use ordo_client::{Admin, CallError, Cluster, Reason};
-use ordo_model::refused;
+use ordo_operations::refused;
 use ordo_wire::status::Failure;
 
 use crate::output;
 
-pub use ordo_model::now_ms;
-pub use ordo_model::query::require_interfaces;
+pub use ordo_operations::now_ms;
+pub use ordo_operations::query::require_interfaces;
 
 pub mod access;
 pub mod apply;

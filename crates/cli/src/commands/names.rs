@@ -5,8 +5,8 @@ use std::path::Path;
 use anyhow::Result;
 use ordo_client::Admin;
 use ordo_client::proto::Interface;
-use ordo_model::names::Names;
-use ordo_model::resume::selected;
+use ordo_operations::names::Names;
+use ordo_operations::resume::selected;
 
 use super::held::plan_error;
 use crate::input;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ordo_client::Admin;
-use ordo_model::browse::Filter;
-use ordo_model::command::{about, option};
-use ordo_model::instance;
-use ordo_model::repairs::{ABANDONED, OpenRepairs};
+use ordo_operations::browse::Filter;
+use ordo_operations::command::{about, option};
+use ordo_operations::instance;
+use ordo_operations::repairs::{ABANDONED, OpenRepairs};
 use ordo_wire::units::counted;
 use serde_json::json;
 use tokio::time::{Instant, sleep};

@@ -9,9 +9,9 @@ use ordo_client::proto::{
     ResendMessagesRequest,
 };
 use ordo_client::{Admin, Reason};
-use ordo_model::ORDER_UNKNOWN;
-use ordo_model::browse::Filter;
-use ordo_model::resend::{
+use ordo_operations::ORDER_UNKNOWN;
+use ordo_operations::browse::Filter;
+use ordo_operations::resend::{
     PlainResend, Repair, RepairPlan, Selected, has_processing_time_filters, last_edited_for,
     newest_version, time_range_of,
 };

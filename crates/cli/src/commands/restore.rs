@@ -316,7 +316,7 @@ fn until(text: &str) -> Result<Until, String> {
     if let Ok(index) = text.parse() {
         return Ok(Until::Index(index));
     }
-    let ms = ordo_model::parse_time(text);
+    let ms = ordo_operations::parse_time(text);
     ms.map(Until::Time).ok_or_else(|| {
         "expected a log index, or a time after 1970 with seconds and a zone, such as 2026-01-05T08:00:00Z or \
          2026-01-05T09:00:00.250+01:00"

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::{Error, Result, bail};
-use ordo_model::attention::{self, Check, CheckState};
-use ordo_model::query::no_such_prefix;
+use ordo_operations::attention::{self, Check, CheckState};
+use ordo_operations::query::no_such_prefix;
 
 use crate::args::{self, Global};
 use crate::exit::{Exit, NotFound, Unavailable};
@@ -121,7 +121,7 @@ fn report(check: &Check) -> ExitCode {
 mod tests {
     use clap::{CommandFactory, Parser};
     use ordo_client::proto::{self, ProblemKind};
-    use ordo_model::attention::Problem;
+    use ordo_operations::attention::Problem;
 
     use crate::cli::Cli;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use ordo_client::proto;
-use ordo_model::{GrantRow, TokenRow};
+use ordo_operations::{GrantRow, TokenRow};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;

@@ -1,7 +1,7 @@
 //! API endpoints for the audit trail.
 
 use ordo_client::proto;
-use ordo_model::audit::{Account, AccountRow, AuditRow};
+use ordo_operations::audit::{Account, AccountRow, AuditRow};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;

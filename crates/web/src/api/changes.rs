@@ -7,8 +7,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_client::{Admin, proto};
-use ordo_model::changes::{ChangePlan, Options, Report};
-use ordo_model::declarations::{self, Format};
+use ordo_operations::changes::{ChangePlan, Options, Report};
+use ordo_operations::declarations::{self, Format};
 use ordo_server::http_content::is_multipart;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
@@ -97,7 +97,7 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
             .map_err(|problem| problem.detail)
     };
     let plan = ChangePlan::edited(interfaces, &options, edit);
-    ordo_model::instance::check_plan(body.plan_id.as_deref(), &plan.id())?;
+    ordo_operations::instance::check_plan(body.plan_id.as_deref(), &plan.id())?;
     let mut report = plan.carry_out(&admin, body.dry_run, &|_| {}).await?;
     if body.plan_id.is_none() {
         plan.edit_newcomers(&admin, &options, edit, &mut report)
@@ -200,7 +200,7 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
     let options = options.for_cluster(&admin, &interfaces).await?;
     let plan = ChangePlan::declared(declared, interfaces, &options)
         .map_err(|error| Problem::invalid("prune", error.to_string()))?;
-    ordo_model::instance::check_plan(query.plan_id.as_deref(), &plan.id())?;
+    ordo_operations::instance::check_plan(query.plan_id.as_deref(), &plan.id())?;
     answer(plan.carry_out(&admin, query.dry_run, &|_| {}).await?)
 }
 
@@ -307,8 +307,9 @@ async fn release_interfaces(
     let admin = caller.admin_for(&name, instance.as_deref())?;
     let mut plan_id = String::new();
     if name.is_empty() && (dry_run || expected.is_some()) {
-        plan_id = ordo_model::instance::release_plan_id(&admin, &prefix, ingest, delivery).await?;
-        ordo_model::instance::check_plan(expected.as_deref(), &plan_id)?;
+        plan_id =
+            ordo_operations::instance::release_plan_id(&admin, &prefix, ingest, delivery).await?;
+        ordo_operations::instance::check_plan(expected.as_deref(), &plan_id)?;
     }
     let request = proto::ReleaseInterfacesRequest {
         name,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use ordo_client::proto;
-use ordo_model::{Reclaimed, Status, word};
+use ordo_operations::{Reclaimed, Status, word};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -40,7 +40,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 async fn get_cluster(caller: Caller) -> Answer<Status> {
     let addresses = &caller.app.config.cluster;
     Ok(Json(
-        ordo_model::cluster::status(&caller.admin(), addresses, false).await?,
+        ordo_operations::cluster::status(&caller.admin(), addresses, false).await?,
     ))
 }
 

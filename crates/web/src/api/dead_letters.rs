@@ -3,8 +3,8 @@
 use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::proto;
-use ordo_model::DeadLetter;
-use ordo_model::dead_letters::{
+use ordo_operations::DeadLetter;
+use ordo_operations::dead_letters::{
     Action, DeadLetterPlan, InterfaceOutcome, Outcome, Page, Selection, Summary,
 };
 use ordo_wire::units::counted;
@@ -372,7 +372,7 @@ async fn discard_dead_letter(
 
 #[cfg(test)]
 mod tests {
-    use ordo_model::dead_letters::Effect;
+    use ordo_operations::dead_letters::Effect;
 
     use super::*;
 

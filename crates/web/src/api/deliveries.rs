@@ -4,8 +4,8 @@
 use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::{CallError, proto};
-use ordo_model::instance;
-use ordo_model::resume::{self, BlockedDelivery, ResumeOutcome, ResumeSelection};
+use ordo_operations::instance;
+use ordo_operations::resume::{self, BlockedDelivery, ResumeOutcome, ResumeSelection};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

@@ -31,7 +31,7 @@ const ERRORS: [(&str, &str, &str); 10] = [
 ];
 
 #[derive(OpenApi)]
-#[openapi(components(schemas(ProblemDetails, ordo_model::WatchEvent)))]
+#[openapi(components(schemas(ProblemDetails, ordo_operations::WatchEvent)))]
 struct Base;
 
 pub(super) fn base() -> utoipa::openapi::OpenApi {

@@ -3,9 +3,9 @@
 use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::proto;
-use ordo_model::holds::{HoldAction, HoldOutcome, HoldPlan, HoldSelection};
-use ordo_model::resume::PlanError;
-use ordo_model::{HeldRow, instance};
+use ordo_operations::holds::{HoldAction, HoldOutcome, HoldPlan, HoldSelection};
+use ordo_operations::resume::PlanError;
+use ordo_operations::{HeldRow, instance};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

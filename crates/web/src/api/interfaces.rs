@@ -2,11 +2,11 @@
 
 use axum::http::StatusCode;
 use ordo_client::proto;
-use ordo_model::changes::{Options, losses};
-use ordo_model::pipeline::Pipeline;
-use ordo_model::query::InterfacePage;
-use ordo_model::stages;
-use ordo_model::{Explanation, Interface};
+use ordo_operations::changes::{Options, losses};
+use ordo_operations::pipeline::Pipeline;
+use ordo_operations::query::InterfacePage;
+use ordo_operations::stages;
+use ordo_operations::{Explanation, Interface};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -211,7 +211,7 @@ async fn update_interface(
     .await;
     let instance = body
         .instance
-        .unwrap_or_else(|| ordo_model::instance::of(&current));
+        .unwrap_or_else(|| ordo_operations::instance::of(&current));
     let admin = caller.admin_for(&body.interface, Some(&instance))?;
     let options = Options::default()
         .for_cluster(&admin, std::slice::from_ref(&current))

@@ -3,8 +3,8 @@
 
 use futures_util::FutureExt;
 use ordo_client::CallError;
-use ordo_model::controls::{self, Control, ControlOutcome, ControlPlan, ControlSelection};
-use ordo_model::{Interface, instance};
+use ordo_operations::controls::{self, Control, ControlOutcome, ControlPlan, ControlSelection};
+use ordo_operations::{Interface, instance};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

@@ -1,9 +1,9 @@
 //! The API endpoint that shows an interface's open repairs, and finishes, abandons or accepts them.
 
-use ordo_model::browse::Filter;
-use ordo_model::instance;
-use ordo_model::repairs::OpenRepairs;
-use ordo_model::resend::RepairPlan;
+use ordo_operations::browse::Filter;
+use ordo_operations::instance;
+use ordo_operations::repairs::OpenRepairs;
+use ordo_operations::resend::RepairPlan;
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

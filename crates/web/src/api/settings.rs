@@ -1,7 +1,7 @@
 //! The interface settings that a create or update request may contain. The field names match those in responses.
 
 use ordo_client::proto;
-use ordo_model::settings::{SettingsChange, preset, set_on_reject};
+use ordo_operations::settings::{SettingsChange, preset, set_on_reject};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -164,7 +164,7 @@ impl StageSettings {
         overlay!(self => stage; max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max,
             deadline_ms, pause_ms_max);
         if let Some(chained) = self.chained {
-            ordo_model::settings::set_chained(&mut stage, chained);
+            ordo_operations::settings::set_chained(&mut stage, chained);
         }
         if let Some(value) = &self.on_reject {
             set_on_reject(&mut stage.on_reject, value)

@@ -1,10 +1,10 @@
 //! API endpoints with cluster-wide views: problems, recent activity, message counts and connected clients.
 
 use ordo_client::proto;
-use ordo_model::activity::Activity;
-use ordo_model::attention::{self, Attention};
-use ordo_model::clients::ClientList;
-use ordo_model::counts::{CountQuery, MessageCounts};
+use ordo_operations::activity::Activity;
+use ordo_operations::attention::{self, Attention};
+use ordo_operations::clients::ClientList;
+use ordo_operations::counts::{CountQuery, MessageCounts};
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;

@@ -103,7 +103,7 @@ pub(super) fn edit(edit: Option<ContentsEdit>) -> Result<Option<proto::MessageEd
     let Some(edit) = edit else { return Ok(None) };
     if edit.from_original {
         return match (edit.payload, edit.payload_base64, edit.headers) {
-            (None, None, None) => Ok(Some(ordo_model::dead_letters::from_original())),
+            (None, None, None) => Ok(Some(ordo_operations::dead_letters::from_original())),
             _ => Err(Problem::invalid(
                 "edit",
                 "give from_original without a payload and headers",

@@ -3,7 +3,7 @@
 use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{ListAuditRowsRequest, SearchAuditRowsRequest};
-use ordo_model::AuditRow;
+use ordo_operations::AuditRow;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -16,8 +16,8 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, CallError};
-use ordo_model::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Paging};
-use ordo_model::spreadsheet::Format;
+use ordo_operations::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Paging};
+use ordo_operations::spreadsheet::Format;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -72,7 +72,7 @@ struct Onward {
 }
 
 async fn start(visitor: Visitor, Posted(form): Posted<Form>) -> Response {
-    let parsed = form.parse(ordo_model::now_ms());
+    let parsed = form.parse(ordo_operations::now_ms());
     let address = parsed.map(|(mut query, contents)| {
         if !contents.is_empty() {
             query.id = visitor.keep(contents);
@@ -126,7 +126,7 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
         return Ok(view.page(&listing, scan.began_ms).render(visitor));
     }
     let filter = query.filter(&view.contents)?;
-    let began_ms = ordo_model::now_ms();
+    let began_ms = ordo_operations::now_ms();
     let paging = Paging {
         cursor: query.cursor.clone(),
         limit: PAGE_ROWS,

@@ -3,7 +3,7 @@
 use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{ClientKind, ListClientsRequest};
-use ordo_model::clients::ClientList;
+use ordo_operations::clients::ClientList;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

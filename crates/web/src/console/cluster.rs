@@ -2,14 +2,14 @@
 
 use axum::response::Response;
 use ordo_client::proto::Role;
-use ordo_model::Status;
+use ordo_operations::Status;
 use serde_json::json;
 
 use super::{Failure, Page, respond};
 use crate::session::Visitor;
 
 pub(super) async fn show(visitor: Visitor) -> Response {
-    let status = ordo_model::cluster::overview(&visitor.admin()).await;
+    let status = ordo_operations::cluster::overview(&visitor.admin()).await;
     let page = status.map(|status| page(&status, visitor.may(Role::Viewer, "")));
     respond(&visitor, page.map_err(Failure::from))
 }

@@ -23,7 +23,7 @@ pub(super) fn require(visitor: &Visitor, role: Role, interface: &str) -> Result<
     if visitor.may(role, interface) {
         return Ok(());
     }
-    let role = ordo_model::word(role.as_str_name(), "ROLE_");
+    let role = ordo_operations::word(role.as_str_name(), "ROLE_");
     let text = format!("This needs the role {role} on interface {interface}.");
     Err(Failure::new(StatusCode::FORBIDDEN, text))
 }

@@ -127,7 +127,7 @@ fn shortened(text: &str, payload_bytes: usize) -> (String, bool) {
         }
         let head = &line[..line.floor_char_boundary(LINE_END_BYTES)];
         let tail = &line[line.ceil_char_boundary(line.len() - LINE_END_BYTES)..];
-        let left_out = ordo_model::bytes((line.len() - head.len() - tail.len()) as u64);
+        let left_out = ordo_operations::bytes((line.len() - head.len() - tail.len()) as u64);
         let _ = write!(short, "{head}[… {left_out} not shown …]{tail}");
     }
     (short, false)

@@ -2,8 +2,8 @@
 
 use axum::http::Uri;
 use axum::response::Response;
-use ordo_model::counts::{CountQuery, MessageCounts};
-use ordo_model::spreadsheet::Format;
+use ordo_operations::counts::{CountQuery, MessageCounts};
+use ordo_operations::spreadsheet::Format;
 use serde_json::json;
 
 use super::{Failure, Page, csv, parse_query, respond};

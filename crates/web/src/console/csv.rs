@@ -2,8 +2,8 @@
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-pub(crate) use ordo_model::iso_time as time;
-use ordo_model::spreadsheet::{Format, Sheet};
+pub(crate) use ordo_operations::iso_time as time;
+use ordo_operations::spreadsheet::{Format, Sheet};
 
 use super::{Failure, respond};
 use crate::session::Visitor;

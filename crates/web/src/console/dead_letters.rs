@@ -4,8 +4,8 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use ordo_client::proto::{DeadLetterCause, DeadLetterFilter, Role};
 use ordo_format::values::shell_word;
-use ordo_model::dead_letters::{self, DeadLetterPlan, Selection, Summary};
-use ordo_model::{DeadLetterRow, command, instance, now_ms};
+use ordo_operations::dead_letters::{self, DeadLetterPlan, Selection, Summary};
+use ordo_operations::{DeadLetterRow, command, instance, now_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -102,7 +102,7 @@ impl Filter {
             .filter(|(.., value)| !value.is_empty());
         given
             .map(|(name, label, _, value)| match (name, value.parse()) {
-                ("as_counted", Ok(at_ms)) => (label, ordo_model::time(at_ms)),
+                ("as_counted", Ok(at_ms)) => (label, ordo_operations::time(at_ms)),
                 _ => (label, value.to_owned()),
             })
             .collect()
@@ -199,7 +199,7 @@ fn causes() -> impl Iterator<Item = (DeadLetterCause, String)> {
     causes.map(|cause| {
         (
             cause,
-            ordo_model::word(cause.as_str_name(), "DEAD_LETTER_CAUSE_"),
+            ordo_operations::word(cause.as_str_name(), "DEAD_LETTER_CAUSE_"),
         )
     })
 }
@@ -366,7 +366,7 @@ fn cells(dead_letter: DeadLetterRow) -> [String; COLUMNS.len()] {
         dead_letter.attempts.to_string(),
         csv::time(dead_letter.failed_at_ms),
         dead_letter.origin.to_string(),
-        ordo_model::unless_zero(dead_letter.redriven_as),
+        ordo_operations::unless_zero(dead_letter.redriven_as),
     ]
 }
 
@@ -374,8 +374,8 @@ fn cells(dead_letter: DeadLetterRow) -> [String; COLUMNS.len()] {
 mod tests {
 
     use ordo_client::proto::DeadLetter;
-    use ordo_model::dead_letters::{DeadLetterGroup, InterfaceDeadLetters};
-    use ordo_model::reasons::ExactReason;
+    use ordo_operations::dead_letters::{DeadLetterGroup, InterfaceDeadLetters};
+    use ordo_operations::reasons::ExactReason;
 
     use super::*;
     use crate::console::testing::{MARKUP, render};

@@ -2,7 +2,7 @@
 
 use minijinja::value::Kwargs;
 use minijinja::{Environment, Error, Value};
-use ordo_model::command;
+use ordo_operations::command;
 use ordo_wire::units::plural;
 use url::form_urlencoded::Serializer;
 
@@ -14,11 +14,13 @@ pub(super) fn add_to(environment: &mut Environment<'static>) {
     environment.add_filter("counted", |count: u64, noun: &str| counted(count, noun));
     environment.add_filter("rate", rate);
     environment.add_filter("span", span);
-    environment.add_filter("bytes", ordo_model::bytes);
-    environment.add_filter("time", ordo_model::time);
-    environment.add_filter("iso", ordo_model::iso_time);
+    environment.add_filter("bytes", ordo_operations::bytes);
+    environment.add_filter("time", ordo_operations::time);
+    environment.add_filter("iso", ordo_operations::iso_time);
     environment.add_filter("instant", |text: &str| instant(text).unwrap_or(0));
-    environment.add_filter("ago", |unix_ms: u64| ago(unix_ms, ordo_model::now_ms()));
+    environment.add_filter("ago", |unix_ms: u64| {
+        ago(unix_ms, ordo_operations::now_ms())
+    });
     environment.add_filter("words", |name: &str| name.replace('_', " "));
     environment.add_function("url", url);
     environment.add_function("read_command", read_command);
@@ -57,7 +59,7 @@ pub(super) fn rate(value: f64) -> String {
 /// Formats a duration in milliseconds as the CLI does, but omits a trailing unit that is zero: "5 min 0 s" becomes "5
 /// min".
 pub(super) fn span(ms: u64) -> String {
-    let text = ordo_model::span(ms).replace(".0 s", " s");
+    let text = ordo_operations::span(ms).replace(".0 s", " s");
     let zeros = [" 0 s", " 0 min", " 0 h"];
     let short = zeros.iter().find_map(|zero| text.strip_suffix(zero));
     short.unwrap_or(&text).to_owned()

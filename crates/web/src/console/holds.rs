@@ -5,10 +5,12 @@ use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{self, ListHeldRequest, ListHeldResponse, ListProblemsRequest, Role};
 use ordo_client::{Admin, CallError};
-use ordo_model::attention::without_outage;
-use ordo_model::holds::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, is_outage};
-use ordo_model::resume::PlanError;
-use ordo_model::{HeldRow, Selection, reasons, release_command, word};
+use ordo_operations::attention::without_outage;
+use ordo_operations::holds::{
+    HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, is_outage,
+};
+use ordo_operations::resume::PlanError;
+use ordo_operations::{HeldRow, Selection, reasons, release_command, word};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -6,10 +6,10 @@ use axum::response::Response;
 use ordo_client::proto::{
     self, ExplainInterfaceResponse, FindMessagesRequest, GetPipelineResponse, Role,
 };
-use ordo_model::Explanation;
-use ordo_model::attention::Problem;
-use ordo_model::browse::ListedMessage;
-use ordo_model::pipeline::Pipeline;
+use ordo_operations::Explanation;
+use ordo_operations::attention::Problem;
+use ordo_operations::browse::ListedMessage;
+use ordo_operations::pipeline::Pipeline;
 use ordo_wire::phrases::restore_hold;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

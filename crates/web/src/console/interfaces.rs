@@ -3,7 +3,7 @@
 use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{self, QueryInterfacesRequest, QueryInterfacesResponse};
-use ordo_model::query::{self, InterfaceStatus, SORTS, STATES};
+use ordo_operations::query::{self, InterfaceStatus, SORTS, STATES};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -236,7 +236,7 @@ impl Query {
             Some(Order::Ascending) => "ascending",
             Some(Order::Descending) => "descending",
         };
-        let offset = ordo_model::unless_zero(offset);
+        let offset = ordo_operations::unless_zero(offset);
         let parameters = [
             ("q", self.q.as_str()),
             ("prefix", &self.prefix),

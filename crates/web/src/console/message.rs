@@ -7,10 +7,10 @@ use ordo_client::proto::{
     DeadLetter, FindMessagesRequest, Interface, Message, MessageStatus, Role,
 };
 use ordo_client::{Admin, CallError, MessageSelector, Reason};
-use ordo_model::DeadLetterRow;
-use ordo_model::delivery_result::DeliveryResult;
-use ordo_model::final_rejection::FinalRejection;
-use ordo_model::outcome::{Outcome, REJECTED, is_edited_for};
+use ordo_operations::DeadLetterRow;
+use ordo_operations::delivery_result::DeliveryResult;
+use ordo_operations::final_rejection::FinalRejection;
+use ordo_operations::outcome::{Outcome, REJECTED, is_edited_for};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -190,7 +190,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
             "is_next": message.released && state.checkpoint + 1 == message.sequence,
             "head": state.checkpoint + 1,
             "held": state.held,
-            "operator_holds": ordo_model::destination::OperatorHold::all(state),
+            "operator_holds": ordo_operations::destination::OperatorHold::all(state),
             "suspended_ms": state.suspended_ms,
             "has_consumer": !state.holder.is_empty(),
             "reason": state.reason,
@@ -203,7 +203,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
         let status = if other.status() == MessageStatus::Delivered
             || FinalRejection::all(other).is_empty()
         {
-            ordo_model::word(other.status().as_str_name(), "MESSAGE_STATUS_")
+            ordo_operations::word(other.status().as_str_name(), "MESSAGE_STATUS_")
         } else {
             REJECTED.to_owned()
         };
@@ -213,8 +213,8 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
     });
     let dead_letters = found.dead_letters.into_iter();
     let values = json!({
-        "message": ordo_model::Message::new(message, true),
-        "instance": ordo_model::instance::of(&interface),
+        "message": ordo_operations::Message::new(message, true),
+        "instance": ordo_operations::instance::of(&interface),
         "has_stages": interface.config.as_ref().is_some_and(|config| !config.stages.is_empty()),
         "watermark": interface.watermark,
         "destinations": destinations,

@@ -2,8 +2,8 @@
 
 use axum::response::{IntoResponse, Response};
 use ordo_client::proto::{ActivitySample, Role};
-use ordo_model::Status;
-use ordo_model::attention::{self, Attention, Severity};
+use ordo_operations::Status;
+use ordo_operations::attention::{self, Attention, Severity};
 use serde::Serialize;
 use serde_json::json;
 

@@ -144,7 +144,7 @@ impl<'a> Frame<'a> {
 }
 
 fn role_text(grant: &RoleGrant) -> String {
-    let role = ordo_model::word(grant.role().as_str_name(), "ROLE_");
+    let role = ordo_operations::word(grant.role().as_str_name(), "ROLE_");
     match grant.interface_prefix.as_str() {
         "" => format!("{role} on all interfaces"),
         prefix => format!("{role} on {prefix}*"),

@@ -1,6 +1,6 @@
 //! Prepares problems for display in the console, each with buttons that lead to a fix.
 
-use ordo_model::attention::{Problem, Severity};
+use ordo_operations::attention::{Problem, Severity};
 use ordo_wire::phrases::sender_refused;
 use serde::Serialize;
 
@@ -103,7 +103,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     let interface = ("interface", only.map_or("", |only| &only.interface));
     let sequence = only.map(|only| only.sequence.to_string());
     let message = [interface, ("sequence", sequence.as_deref().unwrap_or(""))];
-    let as_counted = ordo_model::unless_zero(problem.last_failed_at_ms);
+    let as_counted = ordo_operations::unless_zero(problem.last_failed_at_ms);
     let group = [
         interface,
         ("group", &problem.dead_letter_group),
@@ -177,7 +177,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
             button("Retry", "/actions/retry", &message),
         ],
         ("operator_hold", true) => {
-            let turn = ordo_model::unless_zero(only.map_or(0, |only| only.turn.into()));
+            let turn = ordo_operations::unless_zero(only.map_or(0, |only| only.turn.into()));
             let hold = [
                 deliveries.as_slice(),
                 &[("hold", &problem.reason), ("turn", &turn)],

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{Interface, Role};
-use ordo_model::browse::Filter;
-use ordo_model::repairs::OpenRepairs;
+use ordo_operations::browse::Filter;
+use ordo_operations::repairs::OpenRepairs;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -112,7 +112,7 @@ fn page(scope: &Scope, interfaces: &[Interface], open: &OpenRepairs, may_operate
 
 #[cfg(test)]
 mod tests {
-    use ordo_model::repairs::{Difference, LastRepair, OpenRepair};
+    use ordo_operations::repairs::{Difference, LastRepair, OpenRepair};
 
     use super::*;
     use crate::console::testing::{MARKUP, render};

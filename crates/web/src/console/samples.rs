@@ -1,7 +1,7 @@
 //! Sample node responses for tests of the console's pages. Their texts contain HTML markup, to test escaping.
 
 use ordo_client::proto::{self, ProblemKind};
-use ordo_model::Status;
+use ordo_operations::Status;
 
 use super::testing::MARKUP;
 

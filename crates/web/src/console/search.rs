@@ -6,8 +6,8 @@ use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::SearchMessagesRequest;
 use ordo_client::{Admin, CallError, MessageSelector, Reason};
-use ordo_model::browse::{Gap, INDEX_BEGINS};
-use ordo_model::search::SearchResults;
+use ordo_operations::browse::{Gap, INDEX_BEGINS};
+use ordo_operations::search::SearchResults;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -131,7 +131,7 @@ async fn refresh(admin: &Admin, results: &mut SearchResults) -> Result<(), CallE
     let read: Vec<_> = reads.buffered(REFRESHED_AT_ONCE).try_collect().await?;
     for (at, message) in read.into_iter().rev() {
         let old = &mut results.hits[at].message;
-        let message = message.map(|message| ordo_model::Message::new(message, true));
+        let message = message.map(|message| ordo_operations::Message::new(message, true));
         match message.filter(|message| message.message_id == old.message_id) {
             Some(message) => *old = message,
             None => _ = results.hits.remove(at),

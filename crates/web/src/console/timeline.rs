@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ordo_client::proto::{DeliveryTryKind, Message, MessageEvent, MessageEventKind as Kind};
-use ordo_model::outcome::related_sequence;
+use ordo_operations::outcome::related_sequence;
 use serde::Serialize;
 
 /// Number of entries kept from the start of a timeline that is too long to show in full.
@@ -123,7 +123,7 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
     let next = related_sequence(event).filter(|related| *related >= sequence);
     let (code, reason) = match event.kind() {
         Kind::Noted | Kind::RejectedLate => {
-            ordo_model::delivery_result::split_note(&event.code, &event.reason)
+            ordo_operations::delivery_result::split_note(&event.code, &event.reason)
         }
         _ => ("", event.reason.as_str()),
     };

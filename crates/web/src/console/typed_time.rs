@@ -23,7 +23,7 @@ pub(crate) fn typed_time(label: &str, text: &str) -> Result<u64, Failure> {
 
 /// Parses a time into Unix milliseconds. Returns `None` unless the whole text is a time after 1970 with a time zone.
 pub(super) fn instant(text: &str) -> Option<u64> {
-    ordo_model::parse_time(text).filter(|unix_ms| *unix_ms > 0)
+    ordo_operations::parse_time(text).filter(|unix_ms| *unix_ms > 0)
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use futures_util::future::{join_all, select_all};
 use ordo_client::proto::{DestinationConfig, InterfaceConfig};
 use ordo_client::{Answer, Consumer, Delivery, Position, PositionStore, SubscribeTo, Uuid};
-use ordo_model::changes::{ChangePlan, Options};
-use ordo_model::controls::{self, Control, ControlSelection};
-use ordo_model::resume::{self, ResumeSelection};
+use ordo_operations::changes::{ChangePlan, Options};
+use ordo_operations::controls::{self, Control, ControlSelection};
+use ordo_operations::resume::{self, ResumeSelection};
 use ordo_tests::clients::{create, message};
 use ordo_tests::{Nodes, eventually, until};
 use std::collections::BTreeMap;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ordo_client::Admin;
-use ordo_model::Account;
-use ordo_model::query::no_such_prefix;
+use ordo_operations::Account;
+use ordo_operations::query::no_such_prefix;
 use ordo_wire::units::counted;
 
 use crate::exit::NotFound;

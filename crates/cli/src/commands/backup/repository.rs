@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use ordo_backup::{ClusterDirectory, Error, Identities, Location, Repository, S3Settings};
 use ordo_client::Uuid;
-use ordo_model::command::option;
 use ordo_node::config::BackupConfig;
+use ordo_operations::command::option;
 
 use crate::exit::{Exit, UsageError};
 use crate::output::note;

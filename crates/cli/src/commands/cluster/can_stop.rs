@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use ordo_client::{Admin, Reason};
-use ordo_model::cluster::{CanStop, StopVerdict, can_stop};
-use ordo_model::refused;
+use ordo_operations::cluster::{CanStop, StopVerdict, can_stop};
+use ordo_operations::refused;
 use ordo_wire::status::Failure;
 use tokio::time::Instant;
 

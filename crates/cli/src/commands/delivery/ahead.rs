@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ordo_client::Admin;
 use ordo_client::proto::Held;
-use ordo_model::query::no_such_prefix;
+use ordo_operations::query::no_such_prefix;
 use ordo_wire::units::counted;
 use serde::Serialize;
 

@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::ArgGroup;
 use ordo_client::Admin;
-use ordo_model::controls::{Control, ControlSelection};
-use ordo_model::names::Names;
+use ordo_operations::controls::{Control, ControlSelection};
+use ordo_operations::names::Names;
 
 use crate::args;
 use crate::commands::controls::{Request, WithGateways, await_gateways};

@@ -5,8 +5,8 @@ use anyhow::{Error, Result, bail};
 use clap::ArgGroup;
 use ordo_client::proto::{DestinationState, FindMessagesRequest, Header};
 use ordo_client::{Admin, CallError, Reason};
-use ordo_model::behind::Behind;
-use ordo_model::refused;
+use ordo_operations::behind::Behind;
+use ordo_operations::refused;
 use ordo_wire::status::Failure;
 use serde_json::json;
 

@@ -5,10 +5,10 @@ use clap::ArgGroup;
 use ordo_client::Admin;
 use ordo_client::proto::DestinationState;
 use ordo_format::escape::one_line;
-use ordo_model::behind::Behind;
-use ordo_model::controls::{Control, ControlSelection, with_reason};
-use ordo_model::destination::{Destination, OperatorHold};
-use ordo_model::resume::{self, ResumeSelection};
+use ordo_operations::behind::Behind;
+use ordo_operations::controls::{Control, ControlSelection, with_reason};
+use ordo_operations::destination::{Destination, OperatorHold};
+use ordo_operations::resume::{self, ResumeSelection};
 use ordo_wire::units::counted;
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use indicatif::ProgressBar;
 use ordo_client::Admin;
 use ordo_format::table;
-use ordo_model::dead_letters::{
+use ordo_operations::dead_letters::{
     Action, DeadLetterGroup, DeadLetterPlan, Outcome, RowWithInterface, Selection, Summary,
 };
 use ordo_wire::units::counted;
@@ -251,7 +251,7 @@ fn report(summary: &Summary, outcome: &Outcome) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ordo_model::dead_letters::Effect;
+    use ordo_operations::dead_letters::Effect;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use ordo_client::Admin;
 use ordo_client::proto::{DiscardDeadLetterRequest, DiscardDeadLettersRequest};
-use ordo_model::dead_letters::Action;
+use ordo_operations::dead_letters::Action;
 use serde_json::json;
 
 use super::filter::Selection;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use ordo_client::proto::{DeadLetter, DeadLetterCause, DeadLetterFilter, ListDeadLettersRequest};
 use ordo_client::{Admin, proto};
-use ordo_model::dead_letters;
+use ordo_operations::dead_letters;
 
 use crate::args;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};

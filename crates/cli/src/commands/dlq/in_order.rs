@@ -5,9 +5,9 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::Admin;
 use ordo_client::proto::{MessageEdit, RepairKind};
-use ordo_model::dead_letters::from_original;
-use ordo_model::instance;
-use ordo_model::resend::{Repair, RepairPlan, Selected, has_checked_repairs};
+use ordo_operations::dead_letters::from_original;
+use ordo_operations::instance;
+use ordo_operations::resend::{Repair, RepairPlan, Selected, has_checked_repairs};
 
 use super::Redrive;
 use super::filter::{Name, Selection};

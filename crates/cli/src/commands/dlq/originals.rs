@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use ordo_client::proto::{DeadLetter, RedriveDeadLetterRequest};
 use ordo_client::{Admin, Reason};
-use ordo_model::dead_letters::{Action, DeadLetterPlan, from_original};
+use ordo_operations::dead_letters::{Action, DeadLetterPlan, from_original};
 use ordo_wire::units::counted;
 use serde_json::json;
 

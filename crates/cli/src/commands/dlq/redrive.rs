@@ -6,8 +6,8 @@ use ordo_client::proto::{
     DeadLetterFilter, RedriveDeadLetterRequest, RedriveDeadLettersRequest,
     RedriveDeadLettersResponse,
 };
-use ordo_model::dead_letters::{Action, from_original};
-use ordo_model::resend::RepairPlan;
+use ordo_operations::dead_letters::{Action, from_original};
+use ordo_operations::resend::RepairPlan;
 use serde_json::json;
 
 use super::in_order::{self, InOrder};
@@ -181,7 +181,7 @@ async fn redrive_many(admin: &Admin, output: Output, redrive: Redrive) -> Result
 }
 
 async fn warn_of_unserved(admin: &Admin, interface: &str, stages: &[String]) {
-    for warning in ordo_model::stages::unserved(admin, interface, stages).await {
+    for warning in ordo_operations::stages::unserved(admin, interface, stages).await {
         output::note(&format!("warning: {warning}"));
     }
 }

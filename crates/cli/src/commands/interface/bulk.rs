@@ -5,9 +5,9 @@ use clap::ArgGroup;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ordo_client::proto::{Interface, InterfaceConfig};
 use ordo_client::{Admin, Reason};
-use ordo_model::changes::{ChangePlan, Options, Report};
-use ordo_model::controls::{Control, ControlSelection};
-use ordo_model::refused;
+use ordo_operations::changes::{ChangePlan, Options, Report};
+use ordo_operations::controls::{Control, ControlSelection};
+use ordo_operations::refused;
 use ordo_wire::status::Failure;
 use ordo_wire::units::counted;
 

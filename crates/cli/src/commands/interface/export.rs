@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use ordo_client::Admin;
-use ordo_model::declarations::{self, Format};
+use ordo_operations::declarations::{self, Format};
 
 use crate::commands::names::NamesFrom;
 use crate::{args, output};

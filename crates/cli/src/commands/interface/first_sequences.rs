@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 use ordo_client::Admin;
 use ordo_format::Row;
-use ordo_model::controls::PlannedControl;
-use ordo_model::first_sequences::FirstSequences;
+use ordo_operations::controls::PlannedControl;
+use ordo_operations::first_sequences::FirstSequences;
 use serde::Serialize;
 
 use crate::commands::controls::carry_out;

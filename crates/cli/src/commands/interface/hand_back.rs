@@ -14,10 +14,10 @@ use ordo_client::proto::{
     RepairReason,
 };
 use ordo_client::{Admin, CallError, Message, MessageSelector, Producer, Receipt, Uuid};
-use ordo_model::changes::undelivered;
-use ordo_model::first_sequences::has_had_consumer;
-use ordo_model::instance;
-use ordo_model::resend::{MESSAGES_MAX, reason_text};
+use ordo_operations::changes::undelivered;
+use ordo_operations::first_sequences::has_had_consumer;
+use ordo_operations::instance;
+use ordo_operations::resend::{MESSAGES_MAX, reason_text};
 use ordo_wire::units::counted;
 use serde_json::json;
 use tonic::Code;

@@ -5,7 +5,7 @@ use ordo_client::Admin;
 use ordo_client::proto::{
     InterfaceSort, InterfaceState, ListProblemsRequest, QueryInterfacesRequest,
 };
-use ordo_model::query::{self, InterfaceStatus};
+use ordo_operations::query::{self, InterfaceStatus};
 
 use crate::args;
 use crate::commands::names::NamesFrom;

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-pub use ordo_model::settings::Part;
+pub use ordo_operations::settings::Part;
 
 use crate::exit::{Conflict, NotFound, UsageError};
 

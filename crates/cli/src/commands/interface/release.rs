@@ -5,9 +5,9 @@ use clap::ArgGroup;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::Admin;
 use ordo_client::proto::{Interface, ReleaseInterfacesRequest, ReleaseInterfacesResponse};
-use ordo_model::instance::release_plan_id_of;
-use ordo_model::query::no_such_prefix;
-use ordo_model::resume::CALLS_MAX;
+use ordo_operations::instance::release_plan_id_of;
+use ordo_operations::query::no_such_prefix;
+use ordo_operations::resume::CALLS_MAX;
 use ordo_wire::units::counted;
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ordo_client::proto::{self, FailureAction};
-use ordo_model::settings::SettingsChange;
+use ordo_operations::settings::SettingsChange;
 
 use super::parts::{self, Spec};
 use crate::exit::UsageError;

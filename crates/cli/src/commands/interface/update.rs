@@ -5,9 +5,11 @@ use ordo_client::proto::{
     DestinationConfig, FailureAction, InterfaceConfig, StageConfig, UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason};
-use ordo_model::changes::{Options, losses};
-use ordo_model::settings::{hours_text, kept_headers, preset, set_kept_headers, set_managed_by};
-use ordo_model::stages;
+use ordo_operations::changes::{Options, losses};
+use ordo_operations::settings::{
+    hours_text, kept_headers, preset, set_kept_headers, set_managed_by,
+};
+use ordo_operations::stages;
 
 use super::bulk::Selection;
 use super::parts::{self, Spec};

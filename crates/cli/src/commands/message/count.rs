@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use ordo_client::Admin;
-use ordo_model::counts::{CountBy, CountQuery};
+use ordo_operations::counts::{CountBy, CountQuery};
 
 use crate::args;
 use crate::exit::UsageError;

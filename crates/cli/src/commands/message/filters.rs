@@ -6,8 +6,8 @@ use anyhow::{Result, bail};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ordo_client::Bytes;
 use ordo_client::proto::{Header, OutcomeFilter, PayloadFilter};
-use ordo_model::browse::{self, Filter};
-use ordo_model::{iso_time, parse_time};
+use ordo_operations::browse::{self, Filter};
+use ordo_operations::{iso_time, parse_time};
 
 use crate::commands::now;
 use crate::exit::UsageError;

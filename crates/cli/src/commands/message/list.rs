@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal, Write};
 use anyhow::{Result, anyhow, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use ordo_client::Admin;
-use ordo_model::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Page, Paging, ROWS_DEFAULT};
-use ordo_model::command::option;
-use ordo_model::spreadsheet::Format;
+use ordo_operations::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Page, Paging, ROWS_DEFAULT};
+use ordo_operations::command::option;
+use ordo_operations::spreadsheet::Format;
 
 use super::Filters;
 use crate::args;

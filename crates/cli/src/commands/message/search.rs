@@ -4,8 +4,8 @@ use anyhow::Result;
 use indicatif::ProgressBar;
 use ordo_client::Admin;
 use ordo_client::proto::SearchMessagesRequest;
-use ordo_model::browse::{Gap, INDEX_BEGINS};
-use ordo_model::search::SearchResults;
+use ordo_operations::browse::{Gap, INDEX_BEGINS};
+use ordo_operations::search::SearchResults;
 use ordo_wire::units::counted;
 
 use crate::commands::require_interfaces;

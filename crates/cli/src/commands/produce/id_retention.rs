@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ordo_client::{Admin, proto};
-use ordo_model::settings::{id_hours, stores_ids};
+use ordo_operations::settings::{id_hours, stores_ids};
 
 use crate::output;
 

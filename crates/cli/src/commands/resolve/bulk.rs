@@ -2,7 +2,7 @@
 
 use anyhow::{Error, Result, bail};
 use ordo_client::Admin;
-use ordo_model::holds::{HOLDS_MAX, HoldAction, HoldPlan, HoldSelection};
+use ordo_operations::holds::{HOLDS_MAX, HoldAction, HoldPlan, HoldSelection};
 use ordo_wire::units::counted;
 
 use super::Decision;

@@ -4,8 +4,8 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::proto::{Held, ResolveKeyRequest, ResolveKeyResponse};
 use ordo_client::{Admin, proto};
-use ordo_model::dead_letters::PARKED_KEEP_RESULTS;
-use ordo_model::resend::RepairPlan;
+use ordo_operations::dead_letters::PARKED_KEEP_RESULTS;
+use ordo_operations::resend::RepairPlan;
 use serde_json::json;
 
 use super::{Decision, for_destination, word};

@@ -5,8 +5,8 @@ use ordo_client::proto::{
     Message, MessageEdit, ReadMessageRequest, ResolveMessageRequest, ResolveMessageResponse,
 };
 use ordo_client::{Admin, MessageSelector, proto};
-use ordo_model::dead_letters::from_original;
-use ordo_model::resend::RepairPlan;
+use ordo_operations::dead_letters::from_original;
+use ordo_operations::resend::RepairPlan;
 use serde_json::json;
 
 use super::{Decision, for_destination, word};

@@ -2,8 +2,8 @@
 
 use ordo_client::MessageSelector;
 use ordo_client::proto::{CancelMessageRequest, MessageStatus};
-use ordo_model::command::{about, option};
-use ordo_model::instance;
+use ordo_operations::command::{about, option};
+use ordo_operations::instance;
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, nothing_to_do};
@@ -55,7 +55,7 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         interface: interface.name.clone(),
         instance,
         sequence,
-        facts: vec![("State", ordo_model::Message::from(message).standing())],
+        facts: vec![("State", ordo_operations::Message::from(message).standing())],
         effects: effects.map(str::to_owned).into(),
         warnings,
         command,

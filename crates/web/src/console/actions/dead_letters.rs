@@ -16,8 +16,8 @@ use axum::http::{StatusCode, Uri};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{DeadLetter, RedriveDeadLetterRequest, Role};
 use ordo_client::{Admin, CallError};
-use ordo_model::dead_letters::{self, Action as DeadLetterAction, DeadLetterPlan, Effect};
-use ordo_model::resend::{Repair, Selected};
+use ordo_operations::dead_letters::{self, Action as DeadLetterAction, DeadLetterPlan, Effect};
+use ordo_operations::resend::{Repair, Selected};
 use serde::Deserialize;
 
 use self::form::Name;
@@ -412,7 +412,7 @@ async fn read(admin: Admin, name: Name) -> Result<Option<DeadLetter>, Failure> {
     let dead_letter = dead_letters
         .into_iter()
         .find(|dead_letter| dead_letter.destination == destination);
-    let instance = ordo_model::instance::of(&interface);
+    let instance = ordo_operations::instance::of(&interface);
     Ok(dead_letter.map(|dead_letter| DeadLetter {
         instance,
         ..dead_letter

@@ -5,8 +5,8 @@ use ordo_client::proto::{
     RedriveDeadLetterRequest, ResolveKeyRequest, ResolveMessageRequest,
 };
 use ordo_client::{Admin, CallError};
-use ordo_model::dead_letters::{PARKED_KEEP_RESULTS, from_original};
-use ordo_model::resend::{Repair, Selected};
+use ordo_operations::dead_letters::{PARKED_KEEP_RESULTS, from_original};
+use ordo_operations::resend::{Repair, Selected};
 
 use super::forecast::{self, KEY_ORDER_UNKNOWN};
 use super::subject::{State, Subject, Target};

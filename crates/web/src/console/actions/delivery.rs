@@ -4,12 +4,12 @@
 use axum::http::{StatusCode, Uri};
 use ordo_client::proto::{DestinationState, Interface, Role};
 use ordo_format::values::shell_word;
-use ordo_model::behind::Behind;
-use ordo_model::command::{about, option};
-use ordo_model::instance;
-use ordo_model::reasons;
-use ordo_model::restored::Ahead;
-use ordo_model::resume::{self, PlanError, ResumeOutcome, ResumePlan, ResumeSelection};
+use ordo_operations::behind::Behind;
+use ordo_operations::command::{about, option};
+use ordo_operations::instance;
+use ordo_operations::reasons;
+use ordo_operations::restored::Ahead;
+use ordo_operations::resume::{self, PlanError, ResumeOutcome, ResumePlan, ResumeSelection};
 use serde::Deserialize;
 
 use super::subject::Target;
@@ -40,7 +40,7 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
         }
         (false, ms) => format!(
             "suspended, with the next attempt in {}",
-            ordo_model::span(ms)
+            ordo_operations::span(ms)
         ),
     };
     let next = blocked.checkpoint + 1;
@@ -261,7 +261,7 @@ fn outcome(resumed: ResumeOutcome) -> Outcome {
 #[cfg(test)]
 mod tests {
 
-    use ordo_model::resume::BlockedDelivery;
+    use ordo_operations::resume::BlockedDelivery;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 
 use ordo_client::proto::DismissRejectionsRequest;
 use ordo_client::{Admin, CallError};
-use ordo_model::command::{about, option};
-use ordo_model::instance;
+use ordo_operations::command::{about, option};
+use ordo_operations::instance;
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, counted, nothing_to_do};

@@ -6,7 +6,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use ordo_client::Bytes;
 use ordo_client::proto::{MessageEdit, ReadMessageRequest, RepairKind, Role};
-use ordo_model::resend::{Repair, newest_version};
+use ordo_operations::resend::{Repair, newest_version};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

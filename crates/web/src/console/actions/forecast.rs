@@ -2,7 +2,7 @@
 
 use ordo_client::proto::{DeadLetter, DeadLetterFilter, Redrive, RedriveDeadLettersRequest};
 use ordo_client::{Admin, CallError};
-use ordo_model::stages;
+use ordo_operations::stages;
 use std::collections::BTreeMap;
 
 /// Maximum number of dead letters that a dry run may have to read. A dry run reads every earlier dead letter of the

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::{StatusCode, Uri};
 use ordo_client::proto::Role;
-use ordo_model::command::option;
-use ordo_model::holds::{HoldAction, HoldOutcome, HoldPlan};
-use ordo_model::resume::PlanError;
+use ordo_operations::command::option;
+use ordo_operations::holds::{HoldAction, HoldOutcome, HoldPlan};
+use ordo_operations::resume::PlanError;
 
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
 use crate::console::EXACT_REASONS_MAX;
@@ -152,7 +152,7 @@ fn outcome(decided: HoldOutcome) -> Outcome {
 #[cfg(test)]
 mod tests {
     use ordo_client::proto::Held;
-    use ordo_model::holds::Holds;
+    use ordo_operations::holds::Holds;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The console actions that pause and resume an interface.
 
 use ordo_client::proto::UpdateInterfaceRequest;
-use ordo_model::command::about;
-use ordo_model::instance;
+use ordo_operations::command::about;
+use ordo_operations::instance;
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, nothing_to_do, operator_holds};

@@ -3,11 +3,11 @@
 
 use axum::http::{StatusCode, Uri};
 use ordo_client::proto::{DestinationState, Interface, Role};
-use ordo_model::command::{about, hold_with, option};
-use ordo_model::controls::{self, Control, ControlOutcome, ControlPlan, ControlSelection};
-use ordo_model::destination::OperatorHold;
-use ordo_model::resume::PlanError;
-use ordo_model::{instance, time};
+use ordo_operations::command::{about, hold_with, option};
+use ordo_operations::controls::{self, Control, ControlOutcome, ControlPlan, ControlSelection};
+use ordo_operations::destination::OperatorHold;
+use ordo_operations::resume::PlanError;
+use ordo_operations::{instance, time};
 
 use super::delivery::Query;
 use super::subject::Target;
@@ -115,7 +115,7 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
         match result {
             Ok(ended) if ended.destinations.is_empty() => Outcome::of_many(none, false, Vec::new()),
             result => Outcome::of(result.map(|ended| {
-                let now = ordo_model::Interface::from(ended.interface.unwrap_or_default());
+                let now = ordo_operations::Interface::from(ended.interface.unwrap_or_default());
                 let done =
                     format!("The hold on the delivery from {name} to {destination} has ended.");
                 match now.obstacles(&[destination]).join("; ").as_str() {

@@ -41,7 +41,7 @@ impl Outcome {
             Err(error) => error,
         };
         let (tone, title, text) = match &error {
-            CallError::Refused(refusal) if ordo_model::instance::is_another(refusal) => (
+            CallError::Refused(refusal) if ordo_operations::instance::is_another(refusal) => (
                 "warning",
                 "Nothing was changed",
                 "The preview is out of date: the interface has since been deleted and created again, or restored from a \

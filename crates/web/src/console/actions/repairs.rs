@@ -3,10 +3,10 @@
 
 use axum::http::Uri;
 use ordo_client::proto::{RepairKind, Role};
-use ordo_model::controls::{self, Control, ControlSelection};
-use ordo_model::repairs::{ABANDONED, OpenRepair, OpenRepairs};
-use ordo_model::resend::RepairPlan;
-use ordo_model::resume::PlanError;
+use ordo_operations::controls::{self, Control, ControlSelection};
+use ordo_operations::repairs::{ABANDONED, OpenRepair, OpenRepairs};
+use ordo_operations::resend::RepairPlan;
+use ordo_operations::resume::PlanError;
 use serde::Deserialize;
 
 use super::{

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use axum::http::{StatusCode, Uri};
 use ordo_client::CallError;
 use ordo_client::proto::{RepairKind, RepairReason, Role};
-use ordo_model::resend::{Repair, RepairPlan, Selected, Step, has_checked_repairs};
+use ordo_operations::resend::{Repair, RepairPlan, Selected, Step, has_checked_repairs};
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
@@ -106,7 +106,7 @@ pub(super) async fn matching(
     let query: Query = parse_query(uri)?;
     let mut filter = filter_of(visitor, &query)?;
     if start == Start::Processing
-        && ordo_model::resend::has_processing_time_filters(&visitor.admin()).await?
+        && ordo_operations::resend::has_processing_time_filters(&visitor.admin()).await?
     {
         filter.processed_from_ms = std::mem::take(&mut filter.accepted_from_ms);
     }

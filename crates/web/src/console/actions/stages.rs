@@ -3,8 +3,8 @@
 use axum::http::Uri;
 use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{InterfaceChange, StageConfig, UpdateInterfaceRequest};
-use ordo_model::settings::Part;
-use ordo_model::{instance, stages};
+use ordo_operations::settings::Part;
+use ordo_operations::{instance, stages};
 use ordo_wire::phrases::LIVE_OPTION;
 use serde::Deserialize;
 

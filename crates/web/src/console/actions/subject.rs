@@ -4,8 +4,8 @@ use ordo_client::proto::{
     DeadLetter, DestinationState, Held, Interface, ListHeldRequest, Message, MessageStatus, Role,
 };
 use ordo_client::{Admin, CallError, MessageSelector};
-use ordo_model::command::{about, option};
-use ordo_model::{instance, is_of_key, time, word};
+use ordo_operations::command::{about, option};
+use ordo_operations::{instance, is_of_key, time, word};
 use serde::{Deserialize, Serialize};
 
 use super::{Preview, nothing_to_do, operator_holds, require_instance};
@@ -265,7 +265,7 @@ impl Subject {
             ]),
             State::Delivered => facts.push(("State", "sent".to_owned())),
             State::Unreleased(message) => {
-                let message = ordo_model::Message::from(message.clone());
+                let message = ordo_operations::Message::from(message.clone());
                 facts.push(("State", message.standing()));
             }
         }

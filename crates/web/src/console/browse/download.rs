@@ -7,7 +7,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use ordo_client::Reason;
 use ordo_client::proto::{MessagePart, ReadMessageRequest, Role};
-use ordo_model::spreadsheet::Sheet;
+use ordo_operations::spreadsheet::Sheet;
 use zip::ZipWriter;
 use zip::result::ZipResult;
 use zip::write::SimpleFileOptions;

@@ -3,7 +3,7 @@
 
 use ordo_client::proto::Header;
 use ordo_format::values;
-use ordo_model::browse::{self, Filter};
+use ordo_operations::browse::{self, Filter};
 use serde::{Deserialize, Serialize};
 
 use crate::console::{Failure, link, typed_time};
@@ -79,7 +79,7 @@ impl Form {
                 0 => 0,
                 hours => (now_ms / MINUTE_MS).saturating_sub(u64::from(hours) * 60) * MINUTE_MS,
             };
-            (query.from, query.before) = (ordo_model::iso_time(from_ms), String::new());
+            (query.from, query.before) = (ordo_operations::iso_time(from_ms), String::new());
         }
         let contents = Contents {
             key: field("key", self.contents.key)?,

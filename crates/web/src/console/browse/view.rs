@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ordo_client::proto::Interface;
-use ordo_model::browse::{self, COLUMN_BEGINS, Column, EXPORT_ROWS_MAX, Listing, OUTCOMES};
+use ordo_operations::browse::{self, COLUMN_BEGINS, Column, EXPORT_ROWS_MAX, Listing, OUTCOMES};
 use serde_json::{Value, json};
 
 use super::query::{Contents, Query};
@@ -72,7 +72,7 @@ impl View {
             "reprocess": query.link("/actions/reprocess-selected"),
             "resend_all": query.at("").link("/actions/resend-matching"),
             "reprocess_all": query.at("").link("/actions/reprocess-matching"),
-            "resend_max": ordo_model::resend::MESSAGES_MAX,
+            "resend_max": ordo_operations::resend::MESSAGES_MAX,
         });
         self.with(results, "")
     }
@@ -143,7 +143,7 @@ mod tests {
     use ordo_client::proto::{
         BrowseMessagesResponse, Header, Message, MessageEvent, MessageEventKind, SearchGap,
     };
-    use ordo_model::browse::{Filter, Paging};
+    use ordo_operations::browse::{Filter, Paging};
 
     use super::*;
     use crate::console::testing::{MARKUP, render};

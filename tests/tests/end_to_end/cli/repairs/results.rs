@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use ordo_client::proto::{NoteDeliveryRequest, RepairKind, RepairMessagesRequest};
 use ordo_client::{Admin, Outcome, Reason, Worker};
-use ordo_model::browse::Filter;
-use ordo_model::resend::{Repair, RepairPlan};
+use ordo_operations::browse::Filter;
+use ordo_operations::resend::{Repair, RepairPlan};
 use ordo_tests::{PATIENCE, eventually};
 
 use super::procedure::{commands, until_all};

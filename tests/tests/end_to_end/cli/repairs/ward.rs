@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ordo_client::proto::Interface;
 use ordo_client::{Admin, Cluster, Consumer, Message, Outcome, Producer, SubscribeTo, Worker};
-use ordo_model::browse::Filter;
-use ordo_model::repairs::OpenRepairs;
+use ordo_operations::browse::Filter;
+use ordo_operations::repairs::OpenRepairs;
 use ordo_tests::PATIENCE;
 use serde_json::Value;
 use tokio::task::JoinSet;

@@ -1,5 +1,6 @@
-//! The data model that Ordo's command line, HTTP API and console share. It presents the cluster's responses as JSON for
-//! programs and as text for operators. The JSON field names are a public interface, because scripts depend on them.
+//! The operations that Ordo's command line, HTTP API and console share. This crate plans and runs bulk changes, words
+//! problems, and converts the cluster's responses to tables and JSON. Scripts read the JSON, so its field names are
+//! permanent.
 
 pub mod access;
 pub mod activity;
