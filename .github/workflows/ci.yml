@@ -23,7 +23,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       # The checkout belongs to the runner's user, not to the container's.
       - run: git config --global --add safe.directory "$PWD"
-      - run: tests/run
+      - run: .ci/run
 
   release:
     if: github.ref_type == 'tag'

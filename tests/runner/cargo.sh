@@ -2,13 +2,19 @@
 # Builds the programs, and selects and runs Rust tests and fuzz targets.
 
 # `--tests` gives the programs the same dependencies as the tests.
+build_packages() { # CARGO-OPTION...
+    RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc-wrapper} cargo build --locked --bins --tests "$@"
+}
+
 built=
-build_lints=
 build() {
-    if [[ -z $built ]]; then
-        RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc-wrapper} cargo build --locked --workspace --bins --tests "$@"
-    fi
+    if [[ -z $built ]]; then build_packages --workspace "$@"; fi
     built=yes
+}
+
+# Clippy can do the first build, which saves it a pass of its own over all dependencies and the workspace.
+lint_in_first_build() {
+    if [[ ! -e ${CARGO_TARGET_DIR:-target}/debug && ! -v RUSTC_WRAPPER ]]; then export ORDO_TEST_CLIPPY=yes; fi
 }
 
 named() { # TEST...: prints the filterset that selects them
@@ -125,8 +131,8 @@ release_program() {
 }
 
 section_build() {
-    if [[ -n $build_lints ]]; then
-        ORDO_TEST_CLIPPY=yes build --all-targets
+    if [[ -n ${ORDO_TEST_CLIPPY:-} ]]; then
+        build --all-targets
     else
         build --examples
     fi
@@ -150,6 +156,11 @@ section_cargo() {
         features --edges no-dev | grep '^tokio .*test-util' ||
         grep --text --only-matching 'ORDO_TEST_[A-Z_]*' "$target/debug/ordo"; then
         echo "tests/run: the lines above show code for tests that a build puts into ordo" >&2
+        return 1
+    fi
+    if grep -Fxv -f <(features --workspace --edges no-build,no-proc-macro) \
+        <(features "${basic_packages[@]}" --edges no-build,no-proc-macro); then
+        echo "tests/run: the packages above have other features in basic_packages, so CI would compile them twice" >&2
         return 1
     fi
     # A test program finds the shared library.

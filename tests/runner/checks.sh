@@ -44,7 +44,7 @@ section_lints() {
     forbid_in_rust 'give each value a let of its own' '\blet \([^=;]*\) =\s*(\((?:[^()]++|(?1))*\));'
     forbid_in_rust 'use if instead of a filter that ignores its item' '\.filter\((move )?\|_\|'
     forbid_in_rust 'use if instead of adding a boolean' '[-+]=\s*u\w+::from\((!|[^;]*(\b(is|has)_| [=!<>]=? ))'
-    if [[ -n $build_lints ]]; then
+    if [[ -n ${ORDO_TEST_CLIPPY:-} ]]; then
         echo "The build was done by clippy, with warnings denied."
         return
     fi

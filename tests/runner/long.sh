@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The sections that take too long for a default run.
+# The sections that take too long for `tests/run all`.
 
 # Built alone, a package gets only the features that it asks for itself.
 section_crates() {
@@ -183,7 +183,7 @@ section_planted() {
 section_slow() {
     end_to_end_tools
     sdk/python/check setup
-    tests_that_can_run '^slow' 'package(ordo-tests)' --run-ignored only
+    tests_that_can_run '^slow' 'all()' --run-ignored only
     if ((${#only[@]} == 0)); then "$target/debug/conformance" self-test; fi
 }
 
@@ -192,9 +192,9 @@ section_full() {
     build --quiet
     PROPTEST_CASES=400 ORDO_LOG_SEEDS=400 section_unit
     ORDO_TEST_FULL=1 ORDO_KILL_CYCLES=30 ORDO_POWER_IMAGES=200 ORDO_OPERATE_ROUNDS=3 \
-        regular_tests 'package(ordo-tests) & (test(faults::) | test(operations::operate::))'
+        tests_that_can_run '^(slow|needs (root|ORDO_TEST_))' 'package(ordo-tests) & (test(faults::) | test(operations::operate::))'
     ORDO_ADVICE_SEEDS=40 rust_tests 'test(cli::repairs::advice::)'
-    ORDO_REPAIR_SEEDS=0..200 rust_tests 'test(cli::repairs::property::)'
+    ORDO_REPAIR_SEEDS=0..200 rust_tests 'test(cli::repairs::property::)' --run-ignored all
     ignored_tests 'test(operations::reclaim::)'
     ORDO_TEST_FULL=1 section_web tests/web/api.test.js
 }

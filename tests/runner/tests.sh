@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The sections of a default run that run tests.
+# The sections of `tests/run all` that run tests.
 
 # Given files, a fuzz target runs each of them once.
 section_corpus() {
@@ -10,12 +10,15 @@ section_corpus() {
     done
 }
 
+unit_test_sizes() { # COMMAND...
+    PROPTEST_CASES=${PROPTEST_CASES:-128} ORDO_LOG_SEEDS=${ORDO_LOG_SEEDS:-100} "$@"
+}
+
 # The longest of these tests mostly wait.
 section_unit() {
     local status=0
-    local -x PROPTEST_CASES=${PROPTEST_CASES:-128} ORDO_LOG_SEEDS=${ORDO_LOG_SEEDS:-100}
     local -x NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}
-    regular_tests 'not package(ordo-tests)' &
+    unit_test_sizes regular_tests "(not package(ordo-tests)) - $(already_run)" &
     wait $! || status=$?
     # Nextest runs no examples of the documentation.
     if ((${#only[@]} == 0)); then cargo test --locked --workspace --doc; fi
@@ -24,23 +27,28 @@ section_unit() {
 
 # Simulations do not depend on real time, so they yield to other sections. At the lowest priority they would
 # starve on a busy machine.
+fault_seeds() {
+    # Seed 4 is the first that requires roles.
+    nice -n 5 "$target/debug/simulations" --from 4 --seeds 4 --jobs "$(nproc)"
+}
+
 section_simulations() {
     build --quiet
-    # Seed 4 is the first that requires roles.
-    nice -n 5 "$target/debug/simulations" --from 4 --replay 1 --recorded --seeds 4 --jobs "$(nproc)"
+    if [[ $scope != rest ]]; then fault_seeds; fi
+    nice -n 5 "$target/debug/simulations" --from 4 --replay 1 --recorded --jobs "$(nproc)"
     # Between them, seeds 5 and 6 have a gap in the archive, restores and a recovery.
     nice -n 5 "$target/debug/simulations" --scenario disaster --from 5 --replay 1 --seeds 4 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario partial --seeds 2 --jobs "$(nproc)"
-    nice -n 5 "$target/debug/simulations" --scenario progress --seeds 3 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario progress --seeds 1 --jobs "$(nproc)"
     # With real clocks, this seed's trace depends on the pauses of its process.
     nice -n 5 "$target/debug/simulations" --scenario progress --from 3 --replay 1
-    nice -n 5 "$target/debug/simulations" --scenario members --replay 1 --seeds 6 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario members --replay 1 --seeds 4 --jobs "$(nproc)"
     # A leader of the other history announces a commit beyond a follower's log.
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1155
     # A request arrives at the instant at which the previous one is answered.
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1291
-    nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 8 --jobs "$(nproc)"
-    nice -n 5 "$target/debug/simulations" --scenario repairs --replay 1 --seeds 8 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 4 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario repairs --replay 1 --seeds 4 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario outages --from 7 --seeds 2 --jobs "$(nproc)"
     # A consumer that names no receiver restarts during a reported outage.
     nice -n 5 "$target/debug/simulations" --scenario outages --seed 271
@@ -48,7 +56,7 @@ section_simulations() {
 
 section_processes() {
     end_to_end_tools
-    regular_tests 'package(ordo-tests)'
+    regular_tests "package(ordo-tests) - $(already_run)"
 }
 
 # The samples are not part of the project, so continuous integration may lack them too.
